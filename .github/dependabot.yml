@@ -14,7 +14,7 @@ updates:
       prefix: all
 
   - package-ecosystem: github-actions
-    directory: /
+    directories: ["/", "/.github/actions/*"]
     schedule:
       interval: monthly
     commit-message:

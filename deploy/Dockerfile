@@ -4,7 +4,7 @@
 #
 # The image has the daemon and the CLI. The daemon refuses to start until you choose a store, authentication and
 # encryption. See deploy/README.md.
-FROM --platform=$BUILDPLATFORM golang:1.26 AS build
+FROM --platform=$BUILDPLATFORM golang:1.27 AS build
 WORKDIR /src
 COPY . .
 RUN --mount=type=cache,target=/go/pkg/mod --mount=type=cache,target=/root/.cache/go-build \

@@ -17,19 +17,14 @@ jobs:
     timeout-minutes: 300
     runs-on: ubuntu-24.04
     container:
-      image: golang:1.26-bookworm
+      image: golang:1.27-bookworm
       # The tests create namespaces, leave orphans for init to reap, and keep server data in /dev/shm.
       options: --privileged --init --shm-size=8g
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
-      - uses: actions/setup-node@820762786026740c76f36085b0efc47a31fe5020 # v7.0.0
-        with:
-          node-version: 20
-      - uses: mamba-org/setup-micromamba@d7c9bd84e824b79d2af72a2d4196c7f4300d3476 # v3.0.0
-        with:
-          micromamba-version: 2.9.0-0
+      - uses: ./.github/actions/toolchains
       - run: make ${{ matrix.target }}
       - name: Save the fault campaign's results and the logs of failed runs
         if: always() && matrix.target == 'chaos'

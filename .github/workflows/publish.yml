@@ -105,7 +105,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@820762786026740c76f36085b0efc47a31fe5020 # v7.0.0
         with:
-          node-version: 24 # trusted publishing needs npm 11.5.1
+          node-version: 26
           registry-url: https://registry.npmjs.org
           package-manager-cache: false
       - run: scripts/release download
@@ -119,11 +119,12 @@ jobs:
     if: contains(needs.check.outputs.registries, 'maven')
     environment: maven
     timeout-minutes: 60
-    runs-on: ubuntu-24.04 # whose default JDK is 17, as in the rehearsal
+    runs-on: ubuntu-24.04
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
+      - uses: ./.github/actions/java
       - run: scripts/release download
       - run: scripts/publish maven dist https://central.sonatype.com
         env:

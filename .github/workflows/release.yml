@@ -37,18 +37,13 @@ jobs:
     timeout-minutes: 90
     runs-on: ubuntu-24.04
     container:
-      image: golang:1.26-bookworm
+      image: golang:1.27-bookworm
       options: --init
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
-      - uses: actions/setup-node@820762786026740c76f36085b0efc47a31fe5020 # v7.0.0
-        with:
-          node-version: 20
-      - uses: mamba-org/setup-micromamba@d7c9bd84e824b79d2af72a2d4196c7f4300d3476 # v3.0.0
-        with:
-          micromamba-version: 2.9.0-0
+      - uses: ./.github/actions/toolchains
       - name: Build for every platform, and rehearse the release with those files
         run: make test-install TARGETS= VERSION_SUFFIX=
       - name: Separate the release's files from GoReleaser's intermediate ones

@@ -27,15 +27,20 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           check-latest: true
           cache-dependency-path: "**/go.sum"
       - run: go test -shuffle=on -p=1 -timeout=20m work
-      # The runners' own Node.js, JDK and Maven will do, but the Python on Windows may be too old.
       - uses: actions/setup-python@a309ff8b426b58ec0e2a45f0f869d46889d02405 # v6.2.0
         if: runner.os != 'Linux'
         with:
-          python-version: "3.11"
+          python-version: "3.15"
+      - uses: actions/setup-node@820762786026740c76f36085b0efc47a31fe5020 # v7.0.0
+        if: runner.os != 'Linux'
+        with:
+          node-version: 26
+      - uses: ./.github/actions/java
+        if: runner.os != 'Linux'
       - name: Run the clients for Python, Node.js and Java
         if: runner.os != 'Linux' # test-all does that on Linux
         run: go test -count=1 -tags integration ./integration/smoke
@@ -62,19 +67,14 @@ jobs:
     timeout-minutes: 60
     runs-on: ubuntu-24.04
     container:
-      image: golang:1.26-bookworm
+      image: golang:1.27-bookworm
       # The tests create namespaces, leave orphans for init to reap, and keep server data in /dev/shm.
       options: --privileged --init --shm-size=8g
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
-      - uses: actions/setup-node@820762786026740c76f36085b0efc47a31fe5020 # v7.0.0
-        with:
-          node-version: 20
-      - uses: mamba-org/setup-micromamba@d7c9bd84e824b79d2af72a2d4196c7f4300d3476 # v3.0.0
-        with:
-          micromamba-version: 2.9.0-0
+      - uses: ./.github/actions/toolchains
       - run: make test-all MODULES=${{ matrix.module }}
 
   vet:
@@ -86,7 +86,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           check-latest: true
           cache-dependency-path: "**/go.sum"
       - run: make vet
@@ -108,16 +108,11 @@ jobs:
     timeout-minutes: 45
     runs-on: ubuntu-24.04
     container:
-      image: golang:1.26-bookworm
+      image: golang:1.27-bookworm
       options: --init
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
-      - uses: actions/setup-node@820762786026740c76f36085b0efc47a31fe5020 # v7.0.0
-        with:
-          node-version: 20
-      - uses: mamba-org/setup-micromamba@d7c9bd84e824b79d2af72a2d4196c7f4300d3476 # v3.0.0
-        with:
-          micromamba-version: 2.9.0-0
+      - uses: ./.github/actions/toolchains
       - run: make test-packages test-install

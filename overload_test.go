@@ -3,7 +3,6 @@ package holdfast_test
 import (
 	"context"
 	"errors"
-	"runtime"
 	"strconv"
 	"sync"
 	"testing"
@@ -19,8 +18,6 @@ import (
 
 // Otherwise a crowd's cleanups would take the connections from the calls that can still succeed.
 func TestAcquireThatSentNothingIsNotCleanedUp(t *testing.T) {
-	// In Go 1.26, the race detector can crash when several threads run the timers of one bubble.
-	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	synctest.Test(t, func(t *testing.T) {
 		// The store serves two acquires at a time, over a slow network.
 		slots := gate.New(4, nil)

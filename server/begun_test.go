@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/holdfast-go/holdfast"
@@ -43,7 +44,7 @@ func (d *daemon) wantResult(key, want string) {
 }
 
 func TestRunsMakeAsFewRequestsAsInGo(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		store := newSmallStore()
 		d := newIdleDaemon(t, store)
 		locks, err := holdfast.New(store, nil)
@@ -109,7 +110,7 @@ func TestFinishAfterRecordHasChanged(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inBubble(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				a, b := newReplicas(t, nil)
 				test(a, b, a.post(200, "/v1/once/begin", `{"key":"k","request_id":"r"}`).Run.ID)
 			})
@@ -118,7 +119,7 @@ func TestFinishAfterRecordHasChanged(t *testing.T) {
 }
 
 func TestFinishAfterRestart(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		store := newStore()
 		before := newDaemon(t, store, nil)
 		id := before.beginRun("k")
@@ -130,7 +131,7 @@ func TestFinishAfterRestart(t *testing.T) {
 }
 
 func TestTenantsDoNotShareRememberedRecords(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		store := newSmallStore()
 		d := newIdleDaemon(t, store)
 		const begin = `{"prefix":"%s/","key":"k","request_id":"r"}`

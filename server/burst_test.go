@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/holdfast-go/holdfast"
@@ -39,7 +40,7 @@ func forEachKindOfJob(t *testing.T, test func(*testing.T, startJob)) {
 			return locks.Do(ctx, "job", func(context.Context) error { return nil }, holdfast.Scheduled(time.Second))
 		},
 	} {
-		t.Run(kind, func(t *testing.T) { inBubble(t, func(t *testing.T) { test(t, start) }) })
+		t.Run(kind, func(t *testing.T) { synctest.Test(t, func(t *testing.T) { test(t, start) }) })
 	}
 }
 
@@ -94,7 +95,7 @@ func TestJobRunsWhileOtherCallsHangOnDeadShard(t *testing.T) {
 }
 
 func TestRetriesOnDeadShardLeaveRoomForTryLocks(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		store := storetest.BeforeAcquire(newStore(), func(_ context.Context, r *driver.Request) error {
 			if strings.HasPrefix(r.Name, "burst/") {
 				return driver.ErrUnavailable

@@ -4,6 +4,7 @@ import (
 	"context"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/holdfast-go/holdfast"
@@ -23,7 +24,7 @@ func TestBatchLargerThanHoldLimitEnds(t *testing.T) {
 				if !isRun.outer || via == "Go" {
 					tier.Long(t) // these reach the same code in the daemon
 				}
-				inBubble(t, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
 					store := newSmallStore()
 					store.latency = time.Millisecond // so that concurrent requests overshoot the limit
 					d := newDaemon(t, store, &Options{Limits: Limits{Locks: 100}})
@@ -45,7 +46,7 @@ func TestBatchLargerThanHoldLimitEnds(t *testing.T) {
 
 // Only the first of a Go client's waiters for a lock sends requests, and here that one is new work.
 func TestNestedCallIsNotStuckBehindRefusedWaiter(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		d := newDaemon(t, newStore(), &Options{Limits: Limits{Locks: 1}})
 		locks, err := holdfast.New(d.dial(1)[0], nil)
 		must(t, err)
@@ -60,7 +61,7 @@ func TestNestedCallIsNotStuckBehindRefusedWaiter(t *testing.T) {
 }
 
 func TestNestedCallsCannotLeakWithoutLimit(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		opts := tenants()
 		opts.Limits = Limits{Locks: 1, Connections: 16}
 		shop := newDaemon(t, newStore(), opts).as("shop")

@@ -134,7 +134,7 @@ func TestFailingCallsLeaveMemoryLevel(t *testing.T) {
 // A standby leader may wait for months, and polls the daemon every 10 seconds.
 func TestLongWaitNeedsNoMemory(t *testing.T) {
 	tier.Long(t)
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		d := newDaemon(t, newStore(), nil)
 		leader, err := clientInBubble(t, d.Handler()).Acquire(t.Context(), "a")
 		must(t, err)
@@ -149,7 +149,7 @@ func TestLongWaitNeedsNoMemory(t *testing.T) {
 
 // The daemon allows a driver's attempt less time than the store's gate allows a request.
 func TestFirstTryLockOnSilentStoreIsOutage(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		slots := gate.New(256, nil)
 		var silent atomic.Bool
 		store := storetest.BeforeAcquire(newStore(), func(ctx context.Context, _ *driver.Request) error {
@@ -180,7 +180,7 @@ func TestFirstTryLockOnSilentStoreIsOutage(t *testing.T) {
 
 // A run that has waited for its lookup need not wait for the same store again.
 func TestGoClientsOnceAsksSilentStoreOnceInLongOutage(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var silent atomic.Bool
 		hang := func(ctx context.Context) error {
 			if !silent.Load() {
@@ -213,7 +213,7 @@ func TestGoClientsOnceAsksSilentStoreOnceInLongOutage(t *testing.T) {
 }
 
 func TestGoClientsOnceEndsWithItsWaitInLongOutage(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		store := holdfasttest.New() // whose results share its outages
 		locks := clientInBubble(t, newDaemon(t, store, nil).Handler(), newDaemon(t, store, nil).Handler())
 		timeToFail := func(wait time.Duration) time.Duration {

@@ -32,7 +32,7 @@ func TestFinishOutlastsErrorsOfProxy(t *testing.T) {
 	const seconds = 60
 	for _, status := range []int{401, 403, 404, 410, 429, 502} {
 		t.Run(fmt.Sprint(status), func(t *testing.T) {
-			inBubble(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				var failing atomic.Bool
 				var failures atomic.Int64
 				runner := runnerBehindProxy(t, func(r *http.Request) int {
@@ -58,7 +58,7 @@ func TestFinishOutlastsErrorsOfProxy(t *testing.T) {
 
 // Only the first daemon recovers from the overload, which lasts for longer than the TTL.
 func TestRunWithoutEffectKeepsItsLockDuringOverload(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		d := newDaemon(t, newStore(), nil)
 		var overloaded, down atomic.Bool
 		failSwaps := func(failing *atomic.Bool, status int) http.Handler {
@@ -92,7 +92,7 @@ func TestRunWithoutEffectKeepsItsLockDuringOverload(t *testing.T) {
 }
 
 func TestRunWhoseResultIsRejectedByProxyIsNotRepeated(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const limit = 1 << 20 // nginx's default
 		runner := runnerBehindProxy(t, func(r *http.Request) int {
 			if r.ContentLength > limit {
@@ -112,7 +112,7 @@ func TestRunWhoseResultIsRejectedByProxyIsNotRepeated(t *testing.T) {
 
 // Otherwise a client that is still sending would see a broken connection instead of the refusal.
 func TestBodyOfRefusedFinishIsDrained(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		d := newDaemon(t, newStore(), nil)
 		finish := func(body io.Reader) (status int) {
 			w := httptest.NewRecorder()

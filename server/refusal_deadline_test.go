@@ -9,6 +9,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
@@ -22,7 +23,7 @@ func TestRefusalAtDeadlineAfterDroppedConnectionIsNoOutage(t *testing.T) {
 		"refused": driver.ErrRefused, "denied": driver.ErrDenied, "paused": &driver.PausedError{Reason: "test"},
 	} {
 		for _, waitMillis := range []int{0, 1000, 10000} {
-			inBubble(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				var called atomic.Bool
 				store := storetest.BeforeAcquire(newStore(), func(ctx context.Context, r *driver.Request) error {
 					if r.Name != "job" {
@@ -60,7 +61,7 @@ func (r slowlyFailingResults) CompareAndSwap(
 
 func TestLargeRequestsBehindRefusedOnesReportNoOutage(t *testing.T) {
 	for _, failure := range []error{driver.ErrRefused, driver.ErrDenied, driver.ErrUnsupported} {
-		inBubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			store := newStore()
 			store.results = slowlyFailingResults{store.results, failure}
 			d := newDaemon(t, store, nil)

@@ -85,14 +85,14 @@ func (d *daemon) holdSeparately(locks int) int64 {
 
 func TestSeparateRenewalsSurviveSlowStore(t *testing.T) {
 	for _, roundTrip := range []time.Duration{1500 * time.Millisecond, 5 * time.Second} {
-		inBubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			equal(t, fmt.Sprint("locks lost at ", roundTrip), newDaemon(t, pooled(roundTrip), nil).holdSeparately(100), 0)
 		})
 	}
 }
 
 func TestSeparateRenewalsSurviveSlowShard(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		d := newDaemon(t, storetest.Sharded(newStore(), 0, 0, 3*time.Second), nil)
 		equal(t, "locks lost", d.holdSeparately(100), 0)
 	})
@@ -109,7 +109,7 @@ func (d *daemon) startRenewal(wg *sync.WaitGroup, wantStatus int, id string) {
 }
 
 func TestBatchHasOneTenantAndOneTTL(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		store := pooled(100 * time.Millisecond)
 		d := newDaemon(t, store, tenants())
 		var wg sync.WaitGroup
@@ -129,7 +129,7 @@ func TestBatchHasOneTenantAndOneTTL(t *testing.T) {
 }
 
 func TestStaleLeaseIDGetsItsOwnVerdict(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		store := pooled(100 * time.Millisecond)
 		d := newDaemon(t, store, nil)
 		const acquire = `{"name":"a","request_id":"r"}` // each grant has the same owner
@@ -154,7 +154,7 @@ func TestStaleLeaseIDGetsItsOwnVerdict(t *testing.T) {
 
 func TestBatchOutlivesTheCallerThatBeganIt(t *testing.T) {
 	for _, leaveAfter := range []time.Duration{50 * time.Millisecond, 150 * time.Millisecond} { // waiting, and in flight
-		inBubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			d := newDaemon(t, pooled(100*time.Millisecond), nil)
 			acquire := func(name string) string { return d.post(200, "/v1/acquire", `{"name":%q}`, name).ID }
 			var wg sync.WaitGroup
@@ -198,7 +198,7 @@ func (d *daemon) startBatch(wg *sync.WaitGroup, body string, wantStatuses ...int
 }
 
 func TestSmallBatchesSurviveSlowStore(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		d := newDaemon(t, pooled(1500*time.Millisecond), nil)
 		var bodies []string
 		for client := range 100 {
@@ -214,7 +214,7 @@ func TestSmallBatchesSurviveSlowStore(t *testing.T) {
 }
 
 func TestSmallBatchesShareCallsUpToTheStoresLimit(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		store := pooled(100 * time.Millisecond)
 		d := newDaemon(t, withBatchLimit(store, 5), nil)
 		released := d.post(200, "/v1/acquire", `{"name":"e"}`).ID
@@ -235,7 +235,7 @@ func TestSmallBatchesShareCallsUpToTheStoresLimit(t *testing.T) {
 }
 
 func TestUnansweredSmallBatchDelaysAnotherOnlyBriefly(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		d := newDaemon(t, &laggingStore{Store: newStore(), delay: func(_ int32, h *driver.Hold) time.Duration {
 			if h.Name == "blocked" {
 				return forever
@@ -250,7 +250,7 @@ func TestUnansweredSmallBatchDelaysAnotherOnlyBriefly(t *testing.T) {
 }
 
 func TestBatchSaysWhenToRenewEachLease(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		d := newDaemon(t, newGraceStore(), nil)
 		short := d.post(200, "/v1/acquire", `{"name":"short","ttl_ms":3000}`)
 		long := d.post(200, "/v1/acquire", `{"name":"long","ttl_ms":300000}`)

@@ -3,7 +3,6 @@ package daemonlock
 import (
 	"context"
 	"net"
-	"runtime"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -37,7 +36,6 @@ func floodHungDaemon(t *testing.T) (*Store, *atomic.Int32) {
 }
 
 func TestHandshakesAreLimited(t *testing.T) {
-	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // see TestRenewalAndReleaseDoNotWaitBehindAcquires
 	synctest.Test(t, func(t *testing.T) {
 		_, dials := floodHungDaemon(t)
 		for _, want := range []int32{4, 8} {
@@ -51,7 +49,6 @@ func TestHandshakesAreLimited(t *testing.T) {
 }
 
 func TestRenewalDoesNotWaitForHandshakePermit(t *testing.T) {
-	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	synctest.Test(t, func(t *testing.T) {
 		s, dials := floodHungDaemon(t)
 		synctest.Wait()

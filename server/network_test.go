@@ -27,7 +27,7 @@ func init() {
 func newLogin(t *testing.T, store driver.Store) drivertest.Login {
 	secret := rand.Text()
 	tokens := func() []AccessToken {
-		return []AccessToken{{Identity: Identity{Name: "app", Role: RoleUser}, Hash: sha256Hex(secret)}}
+		return []AccessToken{{Name: "app", Role: RoleUser, Hash: sha256Hex(secret)}}
 	}
 	d := newDaemon(t, store, &Options{AccessTokens: tokens()})
 	file := filepath.Join(t.TempDir(), "token")

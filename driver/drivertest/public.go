@@ -81,7 +81,7 @@ func (t *test) awaitRenewal(during string, leases ...*holdfast.Lease) {
 	t.Helper()
 	start := time.Now()
 	for _, lease := range leases {
-		hold := driver.Hold{Request: driver.Request{TTL: lease.TTL()}}
+		hold := driver.Hold{TTL: lease.TTL()}
 		renewed := start.Add(hold.Deadline(0).Sub(0))
 		for {
 			deadline, expires := lease.Deadline()

@@ -11,7 +11,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/holdfast-go/holdfast/integration/chaos/internal/history"
 	"github.com/holdfast-go/holdfast/integration/chaos/internal/topology"
 )
 
@@ -53,7 +52,7 @@ func TestSaveResultReplacesOnlyRerunRows(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "results.csv")
 	run := func(name, stage string, holds int) result {
 		s := spec{Topology: name, Stage: stage, TTL: 6 * time.Second}
-		return result{Spec: s, Commit: fmt.Sprint("commit", holds), Report: history.Report{Holds: holds, Faults: 1}}
+		return result{Spec: s, Commit: fmt.Sprint("commit", holds), Holds: holds, Faults: 1}
 	}
 	for _, r := range []result{
 		run("etcd", "load", 1), run("etcd", "single", 20), run("redis", "load", 300),

@@ -85,7 +85,7 @@ func TestReleaseWithLostResponse(t *testing.T) {
 	c, _ := newClient("holdfast://" + daemon.Listener.Addr().String())
 	s := &Store{client: c}
 	defer s.Close()
-	h := &driver.Hold{Request: driver.Request{Name: "a", TTL: time.Minute, Limit: 1}}
+	h := &driver.Hold{Name: "a", TTL: time.Minute, Limit: 1}
 	if err := s.Release(t.Context(), h, 0); err != nil {
 		t.Errorf("retried Release = %v, want nil", err)
 	}

@@ -37,7 +37,7 @@ func connectInMemory(t *testing.T, intercept grpc.UnaryClientInterceptor) (drive
 	store := etcdlock.New(client)
 	t.Cleanup(func() { _ = store.Close() })
 
-	h := &driver.Hold{Request: driver.Request{Name: "job", Owner: driver.NewOwner(), Limit: 1}, Token: 1}
+	h := &driver.Hold{Name: "job", Owner: driver.NewOwner(), Limit: 1, Token: 1}
 	if err := store.Release(t.Context(), h, 0); err != nil { // the store connects on first use
 		t.Fatal(err)
 	}

@@ -96,7 +96,7 @@ func respond(status int, header http.Header, body string) (*http.Response, error
 }
 
 func configOf(u *kubetest.User) *rest.Config {
-	return &rest.Config{Host: u.Addr, BearerToken: u.Token, TLSClientConfig: rest.TLSClientConfig{CAFile: u.CAFile}}
+	return &rest.Config{Host: u.Addr, BearerToken: u.Token, CAFile: u.CAFile}
 }
 
 // client is a store with an adjustable wall clock and transport.

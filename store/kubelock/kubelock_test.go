@@ -58,9 +58,10 @@ func TestUnreadableKeyIsDenial(t *testing.T) {
 	defer server.Close()
 	ca, err := certtest.New(t.TempDir(), "client")
 	storetest.Must(t, err)
-	a, err := newAPI(&rest.Config{Host: server.URL, TLSClientConfig: rest.TLSClientConfig{
+	a, err := newAPI(&rest.Config{
+		Host:     server.URL,
 		Insecure: true, CertFile: ca.File("client.crt"), KeyFile: ca.File("client.key"),
-	}}, "default", time.Now)
+	}, "default", time.Now)
 	storetest.Must(t, err)
 	defer a.link.close()
 

@@ -23,7 +23,7 @@ func Listen(s driver.Store) bool {
 	l := s.(*store).listener
 	w := l.subscribe(driver.NewOwner())
 	defer l.unsubscribe(w)
-	polling := l.mustPoll(w, &driver.Hold{Request: driver.Request{Name: "listen"}, Token: 1})
+	polling := l.mustPoll(w, &driver.Hold{Name: "listen", Token: 1})
 	return !polling || l.store.behindPooler
 }
 

@@ -3,13 +3,11 @@ package zklock
 import (
 	"testing"
 	"time"
-
-	"github.com/holdfast-go/holdfast/driver"
 )
 
 func TestClockStepAtMostDoublesMinimum(t *testing.T) {
 	created := time.Now()
-	m := &marker{Contender: driver.Contender{TTL: time.Minute}, created: created}
+	m := &marker{TTL: time.Minute, created: created}
 	for _, test := range []struct{ elapsed, want time.Duration }{ // by the leader's clock
 		{0, time.Minute},
 		{45 * time.Second, 15 * time.Second},

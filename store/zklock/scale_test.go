@@ -238,7 +238,7 @@ func testListRoundTrips(t *testing.T, s *zktest.Server) {
 			want[name]++
 		}
 		leaveMarker := func(remaining time.Duration) {
-			h := &driver.Hold{Request: driver.Request{Label: name}, MinimumEnd: driver.Now().Add(remaining)}
+			h := &driver.Hold{Label: name, MinimumEnd: driver.Now().Add(remaining)}
 			create(markerPath(dir), markerData(h))
 		}
 		switch {

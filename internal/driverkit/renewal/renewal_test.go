@@ -29,7 +29,7 @@ func TestOnlyGroupsThatFallBehindAreCanceled(t *testing.T) {
 			defer cancel()
 			var holds []*driver.Hold
 			for range c.latencies {
-				holds = append(holds, &driver.Hold{Request: driver.Request{TTL: driver.DefaultTTL}})
+				holds = append(holds, &driver.Hold{TTL: driver.DefaultTTL})
 			}
 			renew := func(ctx context.Context, i int, _ []*driver.Hold) []error {
 				select {

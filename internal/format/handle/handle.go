@@ -38,9 +38,9 @@ func Parse(s string) (h *driver.Hold, handOffs uint8, err error) {
 	if err == nil {
 		err = json.Unmarshal(data, &p)
 	}
-	h = &driver.Hold{Request: driver.Request{
+	h = &driver.Hold{
 		Name: p.Name, Owner: p.Owner, Label: p.Label, Limit: p.Limit, TTL: p.TTL, Detached: true,
-	}}
+	}
 	if err != nil || validate.Request(&h.Request) != nil || h.TTL <= 0 {
 		return nil, 0, fmt.Errorf("%w handle: malformed or truncated; pass it exactly as it was issued", driver.ErrInvalid)
 	}

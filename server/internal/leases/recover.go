@@ -34,9 +34,9 @@ func (m *Manager) Recover(
 		if !mayRecover(caller, holder, tag) {
 			continue
 		}
-		h := &driver.Hold{Request: driver.Request{
+		h := &driver.Hold{
 			Name: name, Owner: holder.Owner, Label: holder.Label, Limit: holder.Limit, TTL: m.svc.Locks.TTL(),
-		}}
+		}
 		h.Token, _ = format.UnpackToken(holder.Token)
 		l := &Lease{hold: h, origin: handle.Origin{Store: m.svc.StoreID.Await(ctx)}}
 		l, err := m.Renew(ctx, caller, l.ID(), cmp.Or(ttl, h.TTL))

@@ -182,7 +182,7 @@ func TestFloodEvictsOnlyItsOwnConnections(t *testing.T) {
 func TestFloodOfRenewalsEvictsOnlyItsOwnConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, accept := newDoor()
-		other := &auth.Caller{Identity: auth.Identity{Name: "other"}}
+		other := &auth.Caller{Name: "other"}
 		idle := accept(flooder)
 		free, _ := m.connect(idle, other, Ordinary)
 		free()
@@ -206,7 +206,7 @@ func TestFloodOfRenewalsEvictsOnlyItsOwnConnections(t *testing.T) {
 func TestSeveralTenantsLeaveRoomForAnother(t *testing.T) {
 	m := New(&Options{MaxConnections: 400, AccessTokens: []auth.AccessToken{}, Log: slog.New(slog.DiscardHandler)})
 	connect := func(name string) error {
-		_, err := m.connect(nil, &auth.Caller{Identity: auth.Identity{Name: name}}, Ordinary)
+		_, err := m.connect(nil, &auth.Caller{Name: name}, Ordinary)
 		return err
 	}
 	for _, name := range []string{"a", "b", "c", "d", "e", "f"} {

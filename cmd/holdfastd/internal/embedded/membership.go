@@ -144,8 +144,10 @@ func (s *Store) admit(ctx context.Context, candidate *identity) error {
 		return err
 	}
 
-	entry := membership.Member{ID: candidate.MemberID}
-	entry.PeerURLs = []string{raftURL(candidate.Self)}
+	entry := membership.Member{
+		ID:       candidate.MemberID,
+		PeerURLs: []string{raftURL(candidate.Self)},
+	}
 	if hasData := len(candidate.Founders) > 0; hasData {
 		isSameCluster := slices.Equal(candidate.Founders, s.identity.Load().Founders)
 		if !isSameCluster || len(leaving) == 0 || leaving[0].ID != candidate.MemberID {

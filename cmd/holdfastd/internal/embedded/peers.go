@@ -137,7 +137,7 @@ func (m *peerMonitor) fetchAll(ctx context.Context, peers []string) []status {
 				err = fmt.Errorf("the daemon at this address has --self %s", st.Self)
 			}
 			if err != nil {
-				st = status{identity: identity{Self: peer}, Problem: err.Error(), err: err}
+				st = status{Self: peer, Problem: err.Error(), err: err}
 			}
 			statuses[i] = st
 		})

@@ -156,7 +156,7 @@ func (s *Store) memberStatuses() []status {
 		if st.Started && len(id.Founders) > 0 {
 			isReplaced := len(id.Members) > 0 && id.Members[i].ID != st.MemberID
 			if isReplaced || !slices.Equal(st.Founders, id.Founders) {
-				st = status{identity: identity{Self: address}, Problem: "the daemon at this address is not a member"}
+				st = status{Self: address, Problem: "the daemon at this address is not a member"}
 			}
 		}
 		statuses = append(statuses, st)

@@ -236,11 +236,10 @@ func (c *cluster) testMember(ctx context.Context, m *member, probes chan<- probe
 // dialAll starts to dial every endpoint and returns their number. Each outcome is sent on probes unless ctx is done
 // first, a success only after the given delay.
 func (c *cluster) dialAll(ctx context.Context, delay time.Duration, probes chan<- probe) int {
-	client := copyClient(c.client)
-	endpoints := client.Endpoints()
+	endpoints := c.client.Endpoints()
 	for _, endpoint := range endpoints {
 		c.wg.Go(func() {
-			m, err := dialMember(ctx, client, endpoint)
+			m, err := dialMember(ctx, c.client, endpoint)
 			if err == nil {
 				retry.Sleep(ctx, delay)
 			}

@@ -35,30 +35,34 @@ type member struct {
 // Client.Dial reads the endpoints without locking their mutex, so on the original it would race with SetEndpoints and
 // with AutoSyncInterval. The mutex is not exported, hence the reflection. Holding it during Dial instead would stall
 // the application if its dials block, and could deadlock with a version of Dial that does lock it.
-func copyClient(client *clientv3.Client) clientv3.Client {
-	field := reflect.ValueOf(client).Elem().FieldByName("epMu")
+func copyClient(client *clientv3.Client) *clientv3.Client {
+	original := reflect.ValueOf(client).Elem()
+	field := original.FieldByName("epMu")
 	if field.IsValid() && field.Type() == reflect.TypeFor[*sync.RWMutex]() { // a later version may differ
 		mu := (*sync.RWMutex)(field.UnsafePointer())
 		mu.RLock()
 		defer mu.RUnlock()
 	}
-	return *client
+	clone := &clientv3.Client{}
+	reflect.ValueOf(clone).Elem().Set(original) // vet rejects an assignment, because of the logger's atomic pointer
+	return clone
 }
 
 // dialMember connects to endpoint and waits until the server is healthy. The member keeps its own copy of client.
-func dialMember(ctx context.Context, client clientv3.Client, endpoint string) (*member, error) {
+func dialMember(ctx context.Context, client *clientv3.Client, endpoint string) (*member, error) {
+	client = copyClient(client)
 	conn, err := client.Dial(endpoint)
 	if err != nil {
 		return nil, classify(err)
 	}
 	// The connection logs in through client.Auth. The original uses the application's connection, which may be dead, or
 	// be waiting for up to two minutes to reconnect.
-	client.Auth = clientv3.NewAuthFromAuthClient(pb.NewAuthClient(conn), &client)
+	client.Auth = clientv3.NewAuthFromAuthClient(pb.NewAuthClient(conn), client)
 	m := &member{
 		conn:    conn,
-		kv:      clientv3.NewKVFromKVClient(pb.NewKVClient(conn), &client),
-		lessor:  clientv3.NewLeaseFromLeaseClient(pb.NewLeaseClient(conn), &client, driver.RequestTimeout),
-		watcher: clientv3.NewWatchFromWatchClient(pb.NewWatchClient(conn), &client),
+		kv:      clientv3.NewKVFromKVClient(pb.NewKVClient(conn), client),
+		lessor:  clientv3.NewLeaseFromLeaseClient(pb.NewLeaseClient(conn), client, driver.RequestTimeout),
+		watcher: clientv3.NewWatchFromWatchClient(pb.NewWatchClient(conn), client),
 		logins:  loginGroup{mutex: make(chan struct{}, 1)},
 	}
 	m.ctx, m.cancel = context.WithCancel(context.Background())

@@ -34,15 +34,12 @@ func Join(text, caller string) string {
 
 // Split is the inverse of [Join]. The caller is empty if the label names none.
 func Split(label string) (text, caller string) {
-	i := strings.LastIndex(label, callerMarker)
-	if i < 0 {
-		return label, ""
-	}
-	caller, closed := strings.CutSuffix(label[i+len(callerMarker):], ")")
+	text, rest, _ := strings.CutLast(label, callerMarker)
+	caller, closed := strings.CutSuffix(rest, ")")
 	if !closed || caller == "" || strings.Contains(caller, " ") {
 		return label, ""
 	}
-	return label[:i], caller
+	return text, caller
 }
 
 // Caller returns the name of the daemon's access token in a label, or "" if there is none.

@@ -1,7 +1,7 @@
 // The entry point holdfast-client/opentelemetry. No other module may import it, because its dependency is optional.
 
 import { context, metrics, SpanStatusCode, trace } from "@opentelemetry/api";
-import type { Attributes, MeterProvider, Tracer, TracerProvider } from "@opentelemetry/api";
+import type { Attributes, MeterProvider, TracerProvider } from "@opentelemetry/api";
 import { DeadlockError, LockHeldError, UnavailableError } from "./errors.js";
 import { checkKeys } from "./options.js";
 import type { EventHook, LockEvent } from "./types.js";
@@ -36,15 +36,15 @@ export interface OpenTelemetryOptions {
  */
 export function openTelemetryHook(options: OpenTelemetryOptions = {}): EventHook {
   checkKeys(options, ["meterProvider", "tracerProvider", "group"]);
-  const { meterProvider, tracerProvider = trace.getTracerProvider(), group } = options;
+  const { meterProvider, tracerProvider, group } = options;
   if (group !== undefined && typeof group !== "function") {
     throw new TypeError("invalid group: expected a function that returns the group of a lock name");
   }
   const recorder = new MetricRecorder(meterProvider);
-  const tracer = tracerProvider.getTracer(SCOPE);
   return (event) => {
     recorder.record(event, group?.(event.name));
-    recordSpan(tracer, event);
+    // A global provider that is registered later, by an ES module, does not reach a tracer from the CommonJS API.
+    recordSpan(tracerProvider ?? trace.getTracerProvider(), event);
   };
 }
 
@@ -110,7 +110,7 @@ class MetricRecorder {
     return series;
   }
 
-  /** Unlike a tracer, an instrument that is created before the global provider is registered never records anything. */
+  /** An instrument that is created before the global provider is registered never records anything. */
   #followGlobalProvider(): void {
     const provider = this.#fixedProvider ?? metrics.getMeterProvider();
     if (provider === this.#instruments.provider) return;
@@ -183,14 +183,14 @@ const SPAN_NAMES: Record<string, string> = {
 };
 
 /** Records the wait or hold that the event completes, if the call was part of a trace. */
-function recordSpan(tracer: Tracer, event: LockEvent): void {
+function recordSpan(provider: TracerProvider, event: LockEvent): void {
   const name = SPAN_NAMES[event.type];
   const parent = trace.getSpanContext(context.active());
   if (!name || !parent || !trace.isSpanContextValid(parent)) return;
 
   const endTime = Date.now();
   const attributes = { "holdfast.name": event.name, "holdfast.token": String(event.token) };
-  const span = tracer.startSpan(name, { startTime: endTime - event.durationMs, attributes });
+  const span = provider.getTracer(SCOPE).startSpan(name, { startTime: endTime - event.durationMs, attributes });
   const reason = errorType(event);
   if (reason) span.setAttribute("error.type", reason);
   // Contention is not an error.

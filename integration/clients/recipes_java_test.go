@@ -131,7 +131,7 @@ func (a *recipeApp) rowOfRepeatedPayment(t *testing.T) {
 	p := newPayment()
 	a.wantCharge(t, 0, p)
 	a.wantNumber(t, 1, count, p.onceKey())
-	a.daemon.post(t, "/v1/once/forget", fields{"key": p.onceKey()}, nil)
+	a.forget(t, p.onceKey())
 	a.wantCharge(t, 1, p)
 	a.wantNumber(t, 1, count, p.onceKey())
 }

@@ -41,8 +41,16 @@ func (a *recipeApp) checkout(t *testing.T) {
 		a.awaitCall(t, "charge", charges+1).result <- "receipt-1"
 		request(http.StatusCreated, "receipt-1")
 		a.wantNumber(t, 1, "SELECT count(*) FROM orders WHERE request_key = $1", key)
-		a.daemon.post(t, "/v1/once/forget", fields{"key": key}, nil)
+		a.forget(t, key)
 	}
+}
+
+// forget erases the record of a key, so that the next request runs. A response can arrive before its lock is released,
+// and without the record, that request would find the key in progress.
+func (a *recipeApp) forget(t *testing.T, key string) {
+	t.Helper()
+	waitFor(t, "a free lock", func() bool { return len(a.daemon.inspect(t, "once/"+key).Holders) == 0 })
+	a.daemon.post(t, "/v1/once/forget", fields{"key": key}, nil)
 }
 
 func (a *recipeApp) checkoutWithoutAdapter(t *testing.T) {

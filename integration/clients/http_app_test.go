@@ -37,7 +37,7 @@ import (
 //   - unusual-headers: repeat a header, omit Content-Type and choose the reason phrase, as far as the framework can
 //   - fail-later: fail in work that follows the response
 //
-// testdata/http/work.mts has a few more for Node.js.
+// testdata/http/work.mts and nestjs.mts have a few more for Node.js.
 
 // goAppVariable makes the test binary run serveGoApp.
 const goAppVariable = "HOLDFAST_TEST_GO_APP"

@@ -4,7 +4,7 @@ import { FileInterceptor } from "@nestjs/platform-express";
 import type { Request, Response } from "express";
 import { Client } from "holdfast-client";
 import { idempotentInterceptor } from "holdfast-client/nestjs";
-import { concatMap, race } from "rxjs";
+import { concatMap, delay, of, race } from "rxjs";
 import { addRequestId, brokenStream, call, DIRECT_ACTIONS, failCommit, ROUTES, work } from "./work.mjs";
 
 const locks = new Client();
@@ -38,9 +38,10 @@ function controller(name: string, ...adapters: nest.NestInterceptor[]) {
       res.locals.action = action;
       if (action in DIRECT_ACTIONS) return void (await DIRECT_ACTIONS[action](res, body));
       if (action === "empty") return;
-      if (action === "json") {
+      if (action === "json" || action === "observable") {
         res.removeHeader("Content-Type");
-        return { price: "5 €" };
+        const result = { price: "5 €" };
+        return action === "json" ? result : of(result).pipe(delay(1));
       }
       if (action === "throw") throw new nest.HttpException("refused", res.statusCode);
       if (action === "break-stream") return new nest.StreamableFile(brokenStream(body));

@@ -40,7 +40,7 @@ func newWatch(ctx context.Context, c *cluster, keys keyRange) (*watch, error) {
 		defer context.AfterFunc(ctx, w.cancel)()
 		w.events = m.watcher.Watch(withMember(watchCtx, m), keys.start,
 			clientv3.WithRange(keys.end), clientv3.WithFilterPut(), clientv3.WithCreatedNotify())
-		w.revision = (<-w.events).Header.Revision
+		w.revision = (<-w.events).Header.GetRevision() // a watch that has failed has no header
 		return nil
 	})
 	if err != nil {

@@ -99,9 +99,10 @@ var failureKinds = []struct {
 }
 
 // PgBouncer reports all of its own errors as a protocol violation. Pgpool-II, Supavisor and Neon's proxy report many as
-// an internal error. So only the message tells them apart, and one that is not listed here is a refusal.
+// an internal error, and Pgpool-II some as 08S01. So only the message tells them apart, and one that is not listed here
+// is a refusal.
 var (
-	poolerCodes = []string{"08P01", "XX000"}
+	poolerCodes = []string{"08P01", "08S01", "XX000"}
 
 	poolerDenial = regexp.MustCompile(`(?i)authentication|password|no such (user|database)|login rejected|` +
 		`SSL (connection is )?required|startup parameter|` +

@@ -67,6 +67,7 @@ func TestFailureKind(t *testing.T) {
 			serverError{"08P01", "FATAL: server conn crashed?"},
 			serverError{"08006", "FATAL: Failed to connect to database: {:error, :econnrefused}"},
 			serverError{"XX000", "FATAL: pgpool is not accepting any new connections"},
+			serverError{"08S01", "ERROR: pgpool is not accepting any new connections"},
 		},
 		nil: {
 			errors.New("Error 1146 (42S02): Table 'shop.holdfast_once' doesn't exist"),

@@ -25,11 +25,21 @@ func phpDir() string { return filepath.Join(buildDir, "clients", "php") }
 
 func phpAutoloader() string { return filepath.Join(phpDir(), "vendor", "autoload.php") }
 
+// phpInterpreter returns the PHP on the PATH, unless HOLDFAST_TEST_PHP names another version under .tools, as it does
+// for "make test-runtimes".
+func phpInterpreter() (string, error) {
+	version := os.Getenv("HOLDFAST_TEST_PHP")
+	if version == "" {
+		return "php", nil
+	}
+	return testserver.Matrix.Tool(filepath.Join(version, "bin/php"))
+}
+
 func buildPHPDriver() ([]string, error) {
 	if err := copyClient("php", buildDir); err != nil {
 		return nil, err
 	}
-	program, err := interpreter("php", "HOLDFAST_TEST_PHP")
+	program, err := phpInterpreter()
 	if err != nil {
 		return nil, err
 	}

@@ -31,9 +31,8 @@ func TestIdempotencyKeyOnOlderFrameworks(t *testing.T) {
 			t.Parallel()
 			var except []string
 			if c.framework == "NestJS" {
-				// NestJS 10 sends a StreamableFile with pipeline, which closes the connection if the stream breaks,
-				// and never ends the response if the client has gone. The guides describe both.
-				except = []string{"BrokenStream", "DisconnectBeforeBinaryBody"}
+				// NestJS 10 closes the connection if the stream of a StreamableFile breaks, and cannot send a Response.
+				except = []string{"BrokenStream", "DisconnectBeforeFetchResponse"}
 			}
 			testHTTPCases(t, c.framework, func(t *testing.T, dir string) []string {
 				argv := httpApps[c.framework](t, dir)

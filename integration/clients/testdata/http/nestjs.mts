@@ -1,7 +1,7 @@
 import * as nest from "@nestjs/common";
 import { NestFactory } from "@nestjs/core";
 import { FileInterceptor } from "@nestjs/platform-express";
-import type { Request, Response } from "express";
+import type { Request, Response as ExpressResponse } from "express";
 import { Client } from "holdfast-client";
 import { idempotentInterceptor } from "holdfast-client/nestjs";
 import { concatMap, delay, of, race } from "rxjs";
@@ -33,7 +33,7 @@ function controller(name: string, ...adapters: nest.NestInterceptor[]) {
     @nest.Post()
     @nest.UseGuards(permission)
     @nest.UseInterceptors(timeout, transaction, FileInterceptor("file"), ...adapters)
-    async pay(@nest.Req() req: Request, @nest.Res({ passthrough: true }) res: Response) {
+    async pay(@nest.Req() req: Request, @nest.Res({ passthrough: true }) res: ExpressResponse) {
       const { action, body } = await work(req, res);
       res.locals.action = action;
       if (action in DIRECT_ACTIONS) return void (await DIRECT_ACTIONS[action](res, body));
@@ -43,6 +43,7 @@ function controller(name: string, ...adapters: nest.NestInterceptor[]) {
         const result = { price: "5 €" };
         return action === "json" ? result : of(result).pipe(delay(1));
       }
+      if (action === "fetch") return Response.json({ price: "5 €" }, { status: res.statusCode });
       if (action === "throw") throw new nest.HttpException("refused", res.statusCode);
       if (action === "break-stream") return new nest.StreamableFile(brokenStream(body));
       return new nest.StreamableFile(body);

@@ -9,7 +9,7 @@ import (
 
 // The group of each pattern is the signature of a public method, without its modifiers.
 var (
-	pythonMethodPattern = regexp.MustCompile(`(?s)\n    (?:async )?def ([a-z]\w*\(.*?\) -> .*?):\n`)
+	pythonMethodPattern = regexp.MustCompile(`(?s)\n    (?:async )?def ([a-z]\w*(?:\[[^]]*\])?\(.*?\) -> .*?):\n`)
 	nodeMethodPattern   = regexp.MustCompile(`(?m)^  (?:async )?([a-z]\w*(?:<T>)?\(.*\): .*?)(?:;| \{)$`)
 	javaMethodPattern   = regexp.MustCompile(`(?m)^  public (?:final )?([^(){};=]+\([^)]*\))`)
 	phpMethodPattern    = regexp.MustCompile(`(?m)^    public function ([a-z]\w*\([^)]*\): \S+)`)

@@ -127,7 +127,8 @@ for (const [style, respond] of Object.entries({
     app.addHook("onRequest", async (request) => void (stream = request.raw.stream));
     app.post("/", fastify.idempotent(locks, { user: () => 7 }, handler));
     const session = connect(await app.listen({ host: "127.0.0.1", port: 0 }));
-    t.after(() => Promise.all([session.destroy(), app.close()]));
+    t.after(() => session.destroy());
+    t.after(() => app.close());
     const post = () => session.request({ ":method": "POST", "idempotency-key": "0123456789abcdef" }).end();
 
     client = post();

@@ -12,7 +12,7 @@ import (
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/netcall"
-	"github.com/holdfast-go/holdfast/internal/engine/storepolicy"
+	"github.com/holdfast-go/holdfast/internal/storepolicy"
 )
 
 // MaxRenewalTime limits one call to Store.Renew, and thereby the hedges that pile up for a hold with a long TTL.

@@ -16,10 +16,10 @@ func (e *env) startWith(variable string, args ...string) *process {
 	return e.launch("env", append([]string{variable, "holdfast"}, args...)...)
 }
 
-func TestMissingStoreNamesTheFormerDefault(t *testing.T) {
+func TestMissingStoreIsRefused(t *testing.T) {
 	e := newFileEnv(t)
 	for _, command := range []string{"jobs --exit-code", "status", "schema", "acquire L", "purge --all", "watch"} {
-		e.script("holdfast "+command).wantExit(exitUsage, "HOLDFAST_STORE", "/holdfast-"+strconv.Itoa(os.Getuid()))
+		e.script("holdfast "+command).wantExit(exitUsage, "HOLDFAST_STORE", "file:///")
 	}
 }
 

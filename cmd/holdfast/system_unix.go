@@ -4,7 +4,6 @@ package main
 
 import (
 	"errors"
-	"fmt"
 	"os"
 	"syscall"
 
@@ -32,13 +31,4 @@ func hasControllingTerminal() bool {
 	}
 	_ = unix.Close(fd)
 	return true
-}
-
-// formerDefaultDir returns the directory that has the locks and results of a user who never named a store.
-func formerDefaultDir() string {
-	parent := "/run/lock"
-	if unix.Access(parent, unix.W_OK) != nil {
-		parent = "/tmp"
-	}
-	return fmt.Sprintf("%s/holdfast-%d", parent, os.Getuid())
 }

@@ -32,6 +32,3 @@ func terminalWidth(f *os.File) (columns int, ok bool) {
 
 // hasControllingTerminal returns false, because a console sends neither SIGHUP nor SIGQUIT.
 func hasControllingTerminal() bool { return false }
-
-// formerDefaultDir returns the directory that has the locks and results of a user who never named a store.
-func formerDefaultDir() string { return os.Getenv("LocalAppData") + `\holdfast\locks` }

@@ -27,13 +27,13 @@ func TestDamagedVariableIsRefusedByName(t *testing.T) {
 	}
 }
 
-func TestMissingStoreNamesTheFormerDefault(t *testing.T) {
+func TestMissingStoreIsRefused(t *testing.T) {
 	t.Parallel()
 	cmd := daemonCommand(t.Context(), "--listen", "127.0.0.1:0")
 	cmd.Env = append(cmd.Env, "HOLDFAST_STORE=redis://:secret@127.0.0.1")
 	output, err := cmd.CombinedOutput()
 	text := string(output)
-	if err == nil || !strings.Contains(text, "HOLDFASTD_STORE") || !strings.Contains(text, "default was --data ") {
+	if err == nil || !strings.Contains(text, "HOLDFASTD_STORE") || !strings.Contains(text, "--data DIRECTORY") {
 		t.Errorf("holdfastd: %v: %s", err, text)
 	}
 }

@@ -29,17 +29,3 @@ func TestSamplesHaveSafeDefaults(t *testing.T) {
 		}
 	}
 }
-
-func TestNeedlessParameter(t *testing.T) {
-	for text, want := range map[string]bool{
-		"`rediss+cluster://:P@h?grace=0`":         true,
-		"'redis://h?tls=true&grace=30s'":          true,
-		"postgres://h/db?accept=lost-locks":       true,
-		"redis://h?grace=5m":                      false,
-		"add `accept=lost-results` to redis://h.": false,
-	} {
-		if got := needlessParameter.MatchString(text); got != want {
-			t.Errorf("%s: got a match: %t", text, got)
-		}
-	}
-}

@@ -6,6 +6,8 @@ import (
 	"encoding/hex"
 	"net/http"
 	"reflect"
+
+	"github.com/holdfast-go/holdfast/internal/oncerun"
 )
 
 // Interruptions returns how many earlier runs of the key began but recorded no outcome, as after an error, a crash or
@@ -16,7 +18,7 @@ import (
 // The key is that of the innermost [Do] or [Handler] that ctx comes from. For any other context, the result is 0.
 func Interruptions(ctx context.Context) int {
 	run, _ := runOf(ctx)
-	return run.interruptions
+	return run.Interruptions
 }
 
 // ProviderKey returns an idempotency key to pass to another service, such as a payment provider, for which the run's
@@ -31,35 +33,26 @@ func ProviderKey(ctx context.Context) string {
 	if !ok {
 		return ""
 	}
-	digest := sha256.Sum256([]byte(run.key))
+	digest := sha256.Sum256([]byte(run.Key))
 	return hex.EncodeToString(digest[:16])
 }
-
-// A runInfo is what the work's context says about its run.
-type runInfo struct {
-	key           string // without any prefix
-	interruptions int
-}
-
-type runInfoKey struct{}
 
 // ginContextKey is gin.ContextKey, for which a *gin.Context returns itself.
 const ginContextKey = "_gin-gonic/gin/contextkey"
 
 // runOf returns the innermost run that ctx comes from.
-func runOf(ctx context.Context) (runInfo, bool) {
-	if run, ok := ctx.Value(runInfoKey{}).(runInfo); ok {
+func runOf(ctx context.Context) (oncerun.Info, bool) {
+	if run, ok := oncerun.InfoOf(ctx); ok {
 		return run, true
 	}
 	// Gin's context is a context.Context, but by default it hides the values of its request's.
 	ginContext := reflect.Indirect(reflect.ValueOf(ctx.Value(ginContextKey)))
 	if ginContext.Kind() != reflect.Struct {
-		return runInfo{}, false
+		return oncerun.Info{}, false
 	}
 	request, _ := reflect.TypeAssert[*http.Request](ginContext.FieldByName("Request"))
 	if request == nil {
-		return runInfo{}, false
+		return oncerun.Info{}, false
 	}
-	run, ok := request.Context().Value(runInfoKey{}).(runInfo)
-	return run, ok
+	return oncerun.InfoOf(request.Context())
 }

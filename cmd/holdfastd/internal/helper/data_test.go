@@ -10,7 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/holdfast-go/holdfast/once"
+	"github.com/holdfast-go/holdfast/internal/engine"
+	"github.com/holdfast-go/holdfast/internal/oncerun"
 )
 
 // nested returns a JSON array with the given depth. Package json decodes at most 10,000 levels.
@@ -36,8 +37,8 @@ func TestStoredResultThatIsNotJSONFailsItsOwnCall(t *testing.T) {
 		for i, result := range []string{nested(10_001), "{", "\"\xff\""} {
 			key := fmt.Sprint("k", i)
 			work := func(context.Context) ([]byte, error) { return []byte(result), nil }
-			runner := &once.Runner{Locks: a.other}
-			_, err := runner.InternalDo(a.Context(), key, "", work)
+			runner := &oncerun.Runner{Locks: (*engine.Client)(a.other)}
+			_, err := runner.Do(a.Context(), key, work)
 			must(a, err)
 			a.fail(a.call("once", key), "other", "forget the key")
 		}

@@ -1,4 +1,4 @@
-package once
+package oncerun
 
 import (
 	"context"
@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/retry"
 	"github.com/holdfast-go/holdfast/internal/engine"
@@ -15,8 +14,8 @@ import (
 
 // runAndRecord runs the work of an attempt that has begun, and records its outcome. ctx carries the key's lease. If the
 // work has succeeded but was not recorded, the error is an [engine.LossError].
-func (r *Runner) runAndRecord(ctx context.Context, key string, attempt *runrecord.Attempt, work workFunc) error {
-	result, err := work(context.WithValue(ctx, runInfoKey{}, runInfo{key: key, interruptions: attempt.Interruptions}))
+func (r *Runner) runAndRecord(ctx context.Context, key string, attempt *runrecord.Attempt, work Work) error {
+	result, err := work(context.WithValue(ctx, infoKey{}, Info{Key: key, Interruptions: attempt.Interruptions}))
 	if err != nil && !hadNoEffect(err) {
 		return err
 	}
@@ -42,11 +41,11 @@ func notRecorded(cause error) error {
 	return fmt.Errorf("%w: %s", ErrNotRecorded, cause.Error())
 }
 
-// recordingContext returns the context for storing a run's outcome, which lasts for the time that [Do] describes.
+// recordingContext returns the context for storing a run's outcome, which lasts for the time that once.Do describes.
 func recordingContext(leaseCtx context.Context) (context.Context, context.CancelFunc) {
-	lease := holdfast.FromContext(leaseCtx)
+	lease := engine.FromContext(leaseCtx)
 	minimum := runrecord.MinFinishTime
-	if errors.Is(context.Cause(leaseCtx), holdfast.ErrClosed) {
+	if errors.Is(context.Cause(leaseCtx), engine.ErrClosed) {
 		minimum = driver.RequestTimeout // the program is shutting down, and the result store may be closed
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(leaseCtx), max(runrecord.MaxFinishTime, lease.TTL()))
@@ -72,7 +71,21 @@ func (r *Runner) slowFinishWarning(ctx context.Context) func(error) {
 			return
 		}
 		warned = true
-		r.logger().WarnContext(ctx, "cannot record the outcome of a run yet; retrying",
-			"name", holdfast.FromContext(ctx).Name(), "error", err)
+		r.Logger().WarnContext(ctx, "cannot record the outcome of a run yet; retrying",
+			"name", engine.FromContext(ctx).Name(), "error", err)
 	}
+}
+
+// Info is what the work's context says about its run.
+type Info struct {
+	Key           string // without any prefix
+	Interruptions int
+}
+
+type infoKey struct{}
+
+// InfoOf returns the innermost run that ctx comes from, and reports whether there is one.
+func InfoOf(ctx context.Context) (Info, bool) {
+	info, ok := ctx.Value(infoKey{}).(Info)
+	return info, ok
 }

@@ -81,7 +81,7 @@ var (
 // FuzzValues checks that no value in a well-formed message ends the session, costs another call its lease, or leaves
 // its own call without an end. Each input sets two fields in every message. To search for such values, run
 //
-//	go test -run '^$' -fuzz FuzzValues ./cmd/holdfastd/internal/helper
+//	go test -run '^$' -fuzz FuzzValues ./cmd/internal/helper
 func FuzzValues(f *testing.F) {
 	seed := func(names []string, values ...string) {
 		for _, name := range names {

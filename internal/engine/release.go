@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
@@ -16,6 +17,30 @@ func (l *Lease) Release() error { return l.ReleaseAfter(0) }
 
 // ReleaseAfter implements holdfast.Lease.ReleaseAfter.
 func (l *Lease) ReleaseAfter(delay time.Duration) error { return l.release(delay, nil) }
+
+// ReleaseAfterWork is the second half of Do. It releases the lease of work that has returned workErr, and returns the
+// error for the caller of Do. It also reports whether the lock was lost for a reason other than HoldAtMost.
+func (l *Lease) ReleaseAfterWork(workErr error) (lost bool, err error) {
+	closing := errors.Is(context.Cause(l.ctx), ErrClosed)
+	var loss error
+	if cause, ok := errors.AsType[LossError](workErr); ok {
+		loss = fmt.Errorf("%w: %w", driver.ErrLost, cause.Cause)
+	}
+	// Any other failure to release does not concern the caller: the work is done, and the client keeps trying.
+	err = workErr
+	releaseErr := l.release(0, loss)
+	switch {
+	case errors.Is(releaseErr, ErrHeldTooLong):
+		err = errors.Join(err, releaseErr)
+	case errors.Is(releaseErr, driver.ErrLost):
+		lost = true
+		err = errors.Join(err, releaseErr)
+	}
+	if closing && err != nil {
+		err = errors.Join(err, l.client.wrap("hold", l.Name(), ErrClosed))
+	}
+	return lost, err
+}
 
 // release implements ReleaseAfter. If loss is not nil, it must match ErrLost, and the lease is reported as lost.
 func (l *Lease) release(delay time.Duration, loss error) error {

@@ -69,44 +69,60 @@ func (r *Runner) Do(ctx context.Context, key string, work Work, opts ...engine.A
 	if err != nil {
 		return nil, err
 	}
-	options := engine.AcquireOptions{Wait: math.MaxInt64}
+	settings := engine.AcquireOptions{Wait: math.MaxInt64}
 	for _, opt := range opts {
-		opt(&options)
+		opt(&settings)
 	}
-	waitLeft := runrecord.Countdown(options.Wait)
-	opts = append(slices.Clip(opts), func(o *engine.AcquireOptions) { o.Limit, o.Shared = driver.ExclusiveLimit, false })
+	waitLeft := runrecord.Countdown(settings.Wait)
+	opts = append(slices.Clip(opts), func(o *engine.AcquireOptions) {
+		o.Limit, o.Shared = driver.ExclusiveLimit, false
+		if o.HasWait {
+			o.Wait = waitLeft()
+		}
+	})
+	lock := r.newKeyLock(key, opts, &settings)
+	defer lock.close()
+
+	attempt.OnLookup = func() { lock.startEarly(ctx) }
 	stored, err := r.lookUp(ctx, attempt, waitLeft)
-	if stored != nil || err != nil {
+	needsLock := stored == nil && err == nil
+	lock.state.neededLock.Store(needsLock)
+	if !needsLock {
 		return stored, err
 	}
-	if options.HasWait {
-		opts = append(opts, func(o *engine.AcquireOptions) { o.Wait = waitLeft() })
+	lease, err := lock.acquire(ctx)
+	if err != nil {
+		return nil, err
 	}
-
-	succeeded := false
-	err = r.Locks.Do(ctx, LockPrefix+key, func(ctx context.Context) (err error) {
-		if attempt.Store == nil { // the default result store was unavailable for the lookup
-			attempt.Store, err = r.awaitResults(ctx)
-			if err != nil {
-				return err
-			}
-		}
-		lease := engine.FromContext(ctx)
-		attempt.Label = lease.Label()
-		stored, err = attempt.Begin(ctx, max(waitLeft(), driver.RequestTimeout), lease.Valid)
-		if stored == nil && err == nil {
-			err = r.runAndRecord(ctx, key, attempt, work)
-		}
-		succeeded = err == nil
-		return err
-	}, opts...)
-	if succeeded {
+	stored, err = r.runLocked(lease, key, attempt, work, waitLeft)
+	if err == nil {
 		return stored, nil // the result is stored, so it does not matter if the lock was lost
 	}
+	_, err = lease.ReleaseAfterWork(err) // before the call returns, so that a retry finds the lock free
 	if loss, ok := errors.AsType[engine.LossError](err); ok {
 		return nil, loss.Cause // without the release's error, which may match ErrUnavailable
 	}
 	return nil, err
+}
+
+// runLocked runs the work under the key's lease. If another run has completed since the lookup, it returns that run's
+// result instead.
+func (r *Runner) runLocked(
+	lease *engine.Lease, key string, attempt *runrecord.Attempt, work Work, waitLeft func() time.Duration,
+) (stored []byte, err error) {
+	ctx := lease.Context()
+	if attempt.Store == nil { // the default result store was unavailable for the lookup
+		attempt.Store, err = r.awaitResults(ctx)
+		if err != nil {
+			return nil, err
+		}
+	}
+	attempt.Label = lease.Label()
+	stored, err = attempt.Begin(ctx, max(waitLeft(), driver.RequestTimeout), lease.Valid)
+	if stored != nil || err != nil {
+		return stored, err
+	}
+	return nil, r.runAndRecord(ctx, key, attempt, work)
 }
 
 // lookUp sets the attempt's result store and returns the stored result, if any, so that a replay needs no lock.

@@ -18,10 +18,8 @@ func (r *Runner) ResultStore(ctx context.Context) (driver.ResultStore, error) {
 	if r.Locks == nil {
 		return nil, ErrNoLocks
 	}
-	// The client keeps the store, because programs create a runner for each request.
-	shared := r.Locks.Results()
 	open := func(ctx context.Context) (driver.ResultStore, error) { return ResultsOf(ctx, r.Locks.Store()) }
-	return shared.Get(ctx, runrecord.RequestTimeout, open)
+	return stateOf(r.Locks).results.Get(ctx, runrecord.RequestTimeout, open)
 }
 
 // awaitResults is like ResultStore, but retries an unavailable store for as long as any other step of a run would.

@@ -61,5 +61,5 @@ func Schema() string { return lockSchema() }
 // ForceBatches makes s try the short statements for every lock, and send even a lone call through a batch.
 func ForceBatches(opened driver.Store) {
 	s := opened.(*store)
-	s.contention.Forced, s.takes.Forced, s.giveBacks.Forced = true, true, true
+	s.contention.Forced, s.acquireBatcher.Forced, s.releaseBatcher.Forced = true, true, true
 }

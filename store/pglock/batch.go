@@ -10,19 +10,21 @@ import (
 
 // In a crowd, the calls for locks without a second contender share a short statement; see package contention.
 
-// takeSQL has the same condition as acquireSQL.
-const takeSQL = "SELECT holdfast_take($1, $2, $3, $4, $5, $6) WHERE 'holdfast_locks_pkey'::regclass IS NOT NULL"
+// batchAcquireSQL has the same condition as acquireSQL.
+const batchAcquireSQL = "SELECT holdfast_take($1, $2, $3, $4, $5, $6) " +
+	"WHERE 'holdfast_locks_pkey'::regclass IS NOT NULL"
 
-// giveBackSQL does not wait for the disk, for the reason that holdfast_plan_commit gives.
-const giveBackSQL = "SELECT holdfast_give_back($1, $2, $3) WHERE set_config('synchronous_commit', 'off', true) <> ''"
+// batchReleaseSQL does not wait for the disk, for the reason that holdfast_plan_commit gives.
+const batchReleaseSQL = "SELECT holdfast_give_back($1, $2, $3) " +
+	"WHERE set_config('synchronous_commit', 'off', true) <> ''"
 
 // acquire first tries to take the lock in a batch, if that is likely to pay.
 func (s *store) acquire(ctx context.Context, r *driver.Request) (*driver.Hold, error) {
-	if !s.takes.Shares(ctx) || !s.contention.Free(r.Name) {
+	if !s.acquireBatcher.Shares(ctx) || !s.contention.Free(r.Name) {
 		return s.acquireInFull(ctx, r)
 	}
 	h := &driver.Hold{Request: *r}
-	if err := s.takes.Do(ctx, h); err != nil {
+	if err := s.acquireBatcher.Do(ctx, h); err != nil {
 		return nil, err
 	}
 	if h.Token != 0 {
@@ -33,8 +35,8 @@ func (s *store) acquire(ctx context.Context, r *driver.Request) (*driver.Hold, e
 	return h, contention.AfterMiss(ctx, err)
 }
 
-// sendTakes sets the token and the start of each hold whose lock it has taken.
-func (s *store) sendTakes(ctx context.Context, holds []*driver.Hold) error {
+// sendAcquires sets the token and the start of each hold whose lock it has taken.
+func (s *store) sendAcquires(ctx context.Context, holds []*driver.Hold) error {
 	n := len(holds)
 	names, owners, labels := make([]string, n), make([]string, n), make([]string, n)
 	limits, ttls := make([]int64, n), make([]int64, n)
@@ -45,9 +47,9 @@ func (s *store) sendTakes(ctx context.Context, holds []*driver.Hold) error {
 		}
 	}
 	var tokens []int64
-	st := newStatement(into(&tokens), takeSQL, names, owners, labels, limits, ttls, s.graceArg())
+	st := newStatement(into(&tokens), batchAcquireSQL, names, owners, labels, limits, ttls, s.graceArg())
 	st.name = "take"
-	if err := s.runShort(ctx, st); err != nil {
+	if err := s.runBatch(ctx, st); err != nil {
 		return err
 	}
 	for i, token := range tokens {
@@ -56,23 +58,23 @@ func (s *store) sendTakes(ctx context.Context, holds []*driver.Hold) error {
 	return nil
 }
 
-// A givingBack is an attempt to release a hold that is its lock's only entry.
-type givingBack struct {
+// A batchRelease is an attempt to release a hold that is its lock's only entry.
+type batchRelease struct {
 	hold     *driver.Hold
 	released bool
 	repeated bool // the statement ran twice, and the first may have succeeded
 }
 
-func (s *store) sendGiveBacks(ctx context.Context, attempts []*givingBack) error {
+func (s *store) sendReleases(ctx context.Context, attempts []*batchRelease) error {
 	n := len(attempts)
 	names, owners, tokens := make([]string, n), make([]string, n), make([]int64, n)
 	for i, a := range attempts {
 		names[i], owners[i], tokens[i] = a.hold.Name, a.hold.Owner, int64(a.hold.Token)
 	}
 	released := make([]bool, n)
-	st := newStatement(into(&released), giveBackSQL, names, owners, tokens)
+	st := newStatement(into(&released), batchReleaseSQL, names, owners, tokens)
 	st.name = "give_back"
-	if err := s.runShort(ctx, st); err != nil {
+	if err := s.runBatch(ctx, st); err != nil {
 		return err
 	}
 	for i, a := range attempts {
@@ -81,9 +83,9 @@ func (s *store) sendGiveBacks(ctx context.Context, attempts []*givingBack) error
 	return nil
 }
 
-// runShort runs a short statement that the gate has admitted. If the server rejects a value, such as a name that its
+// runBatch runs a short statement that the gate has admitted. If the server rejects a value, such as a name that its
 // encoding lacks, the statement has no results, so that only the full one of that call reports it.
-func (s *store) runShort(ctx context.Context, st *statement) error {
+func (s *store) runBatch(ctx context.Context, st *statement) error {
 	err := s.run(ctx, s.otherShare, driver.RequestTimeout, st)
 	if strings.HasPrefix(sqlState(err), dataExceptionClass) {
 		return nil

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/driver/drivertest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/tier"
 	"github.com/holdfast-go/holdfast/store/pglock"
@@ -22,11 +21,28 @@ const batched = "batched-"
 
 func TestConformanceWithBatchesForced(t *testing.T) {
 	tier.Slow(t)
-	s := startServer(t)
-	url := batched + s.URL()
-	drivertest.Run(t, drivertest.Server{
-		URL: url, Reroute: drivertest.ReplaceAddrs(url, s.Addr()), Crowds: true, Variant: true,
-	})
+	testConformance(t, batched)
+}
+
+func TestConformanceOfBatchesAfterPromotion(t *testing.T) { testConformanceAfterPromotion(t, batched) }
+
+// Once the epoch records that replication is synchronous, a promotion causes no pause, so it must lose no grant.
+func TestGrantWaitsForStandbyDespiteLocalCommits(t *testing.T) {
+	t.Parallel()
+	for function, prefix := range map[string]string{"holdfast_acquire": "", "holdfast_take": batched} {
+		t.Run(function, func(t *testing.T) {
+			s, standby := startReplicated(t)
+			acquire(t, openStore(t, s.URL()), "other") // makes that record
+			local := openStore(t, prefix+s.URL()+"?synchronous_commit=local")
+
+			var wg sync.WaitGroup
+			defer wg.Wait()
+			defer standby.PauseRequests()()
+			wg.Go(func() { _, _ = local.Acquire(t.Context(), newRequest("job")) })
+			awaitSQL(t, s.URL(), `count(*) > 0 FROM pg_stat_activity
+				WHERE wait_event = 'SyncRep' AND query LIKE '%`+function+`%'`)
+		})
+	}
 }
 
 // Each call has time for one round trip, but not for two.
@@ -129,4 +145,17 @@ func TestNamesWithArraySyntaxStayText(t *testing.T) {
 		}
 		must(t, store.Release(t.Context(), h, 0))
 	}
+}
+
+// The conformance suite's case has a TTL for which holdfast_give_back declines.
+func TestStaleReleaseInBatchSparesLaterGrantToItsOwner(t *testing.T) {
+	t.Parallel()
+	store := openStore(t, startServer(t).URL())
+	pglock.ForceBatches(store)
+	r := storetest.Request("job", driver.DefaultTTL)
+	first := storetest.Acquire(t, store, r)
+	must(t, store.Release(t.Context(), first, 0))
+	second := storetest.Acquire(t, store, r)
+	storetest.WantError(t, "the repeated Release", store.Release(t.Context(), first, 0), driver.ErrLost)
+	must(t, store.Release(t.Context(), second, 0))
 }

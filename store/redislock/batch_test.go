@@ -12,18 +12,38 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
-	"github.com/holdfast-go/holdfast/driver/drivertest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/tier"
 )
 
 func TestConformanceWithBatchesForced(t *testing.T) {
 	tier.Slow(t)
-	s := startServer(t, documentedUser...)
-	url := batched + asDocumentedUser(s.URL()+"/3")
-	drivertest.Run(t, drivertest.Server{
-		URL: url, Reroute: drivertest.ReplaceAddrs(url, s.Addr()), Crowds: true, Variant: true,
-	})
+	testConformance(t, batched)
+}
+
+// A former holder's releases share their batches with those of other locks.
+func TestStaleReleaseInBatchSparesTheHolder(t *testing.T) {
+	t.Parallel()
+	url := startServer(t).URL()
+	holder, s := mustOpen(t, url), mustOpen(t, batched+url)
+	h := mustAcquire(t, holder, "holder")
+	stale := &driver.Hold{Request: *request("former"), Token: h.Token - 1}
+	var wg sync.WaitGroup
+	for i := range 16 {
+		wg.Go(func() {
+			for range 50 {
+				own, err := s.Acquire(t.Context(), storetest.Request(fmt.Sprint("free/", i), time.Minute))
+				if err != nil {
+					t.Errorf("Acquire of a lock that was released: %v", err)
+					return
+				}
+				wantError(t, "Release", s.Release(t.Context(), own, 0), nil)
+				wantError(t, "Release by the former holder", s.Release(t.Context(), stale, 0), driver.ErrLost)
+			}
+		})
+	}
+	wg.Wait()
+	wantError(t, "Renew", storetest.RetryRenew(t, holder, h), nil)
 }
 
 // One lock is held, and the key of another has the wrong type, which fails any script that reads it.

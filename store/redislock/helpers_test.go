@@ -36,6 +36,9 @@ const goRedis = "go-"
 // batched is a URL prefix that makes open return a store that sends every call in a batch first.
 const batched = "batched-"
 
+// clientPrefixes has the URL prefix for each way in which a store asks for a lock.
+var clientPrefixes = map[string]string{"rueidis": "", "go-redis": goRedis, "batches": batched}
+
 const acceptLostLocks = "?accept=lost-locks"
 
 func open(url string, _ time.Duration) (driver.Store, error) {

@@ -55,6 +55,7 @@ def with_lease(lease, work):
 CALLS = {
     "block": in_block,
     "read lock": lambda locks, work, **options: in_block(locks, work, shared=True, **options),
+    "limit of one": lambda locks, work, **options: in_block(locks, work, limit=1, **options),
     "first entry": lambda locks, work, **options: in_block(locks, work, reentrant=True, **options),
     "decorator": lambda locks, work, **options: locks.lock("a", **options)(work)(),
     "acquire": lambda locks, work, **options: with_lease(locks.acquire("a", **options), work),

@@ -37,7 +37,7 @@ type testbed struct {
 	appWorkload
 	*language
 
-	dir                 string // has the application and holdfastd
+	dir                 string // has the application, holdfast and holdfastd
 	storeURL, daemonURL string
 	redisPID            int
 	apps                map[*library][]*app
@@ -161,7 +161,7 @@ func (b *testbed) measure(id cellID, window time.Duration) (sample, error) {
 		pids["app_cpu_us"] = append(pids["app_cpu_us"], a.cmd.Process.Pid)
 	}
 	if id.isHoldfast() {
-		pids["daemon_cpu_us"] = processesOf(b.daemonPath())
+		pids["daemon_cpu_us"] = append(processesOf(b.daemonPath()), processesOf(filepath.Join(b.dir, "holdfast"))...)
 	}
 	var work time.Duration
 	if b.contended {

@@ -95,7 +95,7 @@ var languages = []*store{
 // installed has the directories that this run has filled.
 var installed = map[string]bool{}
 
-// install builds the application and holdfastd from the checkout, and returns the directory that has both.
+// install builds the application, holdfast and holdfastd from the checkout, and returns the directory that has them.
 func (l *language) install() (string, error) {
 	root, err := testserver.CheckoutRoot()
 	if err != nil {
@@ -110,6 +110,9 @@ func (l *language) install() (string, error) {
 		return "", fmt.Errorf("install the %s application: %w: %s", l.dir, err, output)
 	}
 	if err := testserver.BuildDaemon(filepath.Join(dir, "holdfastd")); err != nil {
+		return "", err
+	}
+	if err := testserver.BuildCLI(filepath.Join(dir, "holdfast")); err != nil {
 		return "", err
 	}
 	installed[dir] = true

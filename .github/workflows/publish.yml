@@ -46,10 +46,10 @@ jobs:
         run: scripts/release download
 
   # PyPI lets one environment create only one project, so the two projects need a job each.
-  pypi-daemon:
+  pypi-cli:
     needs: check
     if: contains(needs.check.outputs.registries, 'pypi')
-    environment: pypi-holdfastd
+    environment: pypi-holdfast-cli
     permissions:
       contents: read
       attestations: read
@@ -61,7 +61,7 @@ jobs:
         with:
           persist-credentials: false
       - run: scripts/release download
-      - run: mkdir upload && mv dist/holdfastd-*.whl upload
+      - run: mkdir upload && mv dist/holdfast_cli-*.whl upload
       - uses: pypa/gh-action-pypi-publish@dc37677b2e1c63e2034f94d8a5b11f265b73ba33 # v1.14.2
         with:
           packages-dir: upload
@@ -69,7 +69,7 @@ jobs:
           attestations: true
 
   pypi-client:
-    needs: pypi-daemon
+    needs: pypi-cli
     environment: pypi-holdfast-client
     permissions:
       contents: read

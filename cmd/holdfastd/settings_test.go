@@ -45,3 +45,8 @@ func TestSnapshotNeedsASource(t *testing.T) {
 		t.Errorf("holdfastd snapshot: %v: %s", err, output)
 	}
 }
+
+// A client library of an earlier release starts the daemon in this way.
+func TestStdioNamesTheHelperProgram(t *testing.T) {
+	wantStartupError(t, "the helper process of a client library is the program holdfast,", "--stdio")
+}

@@ -11,26 +11,16 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
-	"sync"
 	"time"
 
 	"github.com/holdfast-go/holdfast"
-	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
 	"github.com/holdfast-go/holdfast/jobs"
 )
-
-// buildCLI returns the path of the holdfast command.
-var buildCLI = sync.OnceValues(func() (string, error) {
-	path := filepath.Join(buildDir, "holdfast")
-	return path, testserver.BuildCLI(path)
-})
 
 // cli runs holdfast with additional environment variables, checks its exit code, and returns its standard output.
 func (s *scenario) cli(env []string, wantCode int, args ...string) []byte {
 	s.Helper()
-	path, err := buildCLI()
-	must(s.T, err)
-	cmd := exec.CommandContext(s.Context(), path, args...)
+	cmd := exec.CommandContext(s.Context(), filepath.Join(buildDir, "holdfast"), args...)
 	cmd.Env, cmd.Stderr = slices.Concat(os.Environ(), env), s.Output()
 	output, err := cmd.Output()
 	if cmd.ProcessState.ExitCode() != wantCode {

@@ -63,7 +63,7 @@ func startApp(t *testing.T, settings fields) *app {
 	t.Helper()
 	a := &app{T: t, settings: settings, started: time.Now(), outputEnded: make(chan struct{})}
 	a.events = map[int64]chan event{}
-	a.helper = exec.Command(holdfastd, "--stdio")
+	a.helper = exec.Command(cli, "--stdio")
 	a.helper.Stderr = t.Output()
 	var err error
 	a.input, err = a.helper.StdinPipe()

@@ -24,8 +24,8 @@ import (
 	"github.com/holdfast-go/holdfast/internal/fixtures/tier"
 )
 
-// holdfastd is the path of the program.
-var holdfastd string
+// These are the paths of the programs.
+var cli, holdfastd string
 
 func TestMain(m *testing.M) {
 	proctest.ClearSettings()
@@ -37,6 +37,10 @@ func TestMain(m *testing.M) {
 	defer os.RemoveAll(dir)
 	holdfastd = filepath.Join(dir, "holdfastd")
 	if err := testserver.BuildDaemon(holdfastd); err != nil {
+		log.Panic(err)
+	}
+	cli = filepath.Join(dir, "holdfast")
+	if err := testserver.BuildCLI(cli); err != nil {
 		log.Panic(err)
 	}
 	m.Run()

@@ -42,6 +42,10 @@ func TestContents(t *testing.T) {
 					checkProgram(t, path, named(paths, "THIRD_PARTY_NOTICES"))
 				}
 			}
+			isForClients := slices.Contains([]string{".whl", ".tgz", ".jar"}, filepath.Ext(name))
+			if isForClients && len(named(paths, "holdfastd", "holdfastd.exe")) > 0 {
+				t.Error("a client's package contains the daemon")
+			}
 			for _, path := range named(paths, "README.md", "METADATA", "PKG-INFO") {
 				checkLinks(t, path)
 			}
@@ -75,13 +79,20 @@ func named(paths []string, names ...string) []string {
 	})
 }
 
-// checkProgram compares the notices with the linker's own record of what the program contains.
+// maxCLISize limits the program that every application's image gets with its client.
+const maxCLISize = 35_000_000
+
+// checkProgram checks the program's size, and compares the notices with the linker's own record of its contents.
 func checkProgram(t *testing.T, program string, noticeFiles []string) {
 	t.Helper()
 	info, err := buildinfo.ReadFile(program)
 	must(t, err)
 	if !slices.Contains(info.Settings, debug.BuildSetting{Key: "-tags", Value: "grpcnotrace"}) {
 		t.Errorf("%s was built without the tag grpcnotrace", filepath.Base(program))
+	}
+	size := len(readFile(t, program))
+	if strings.HasSuffix(info.Path, "/holdfast") && size > maxCLISize {
+		t.Errorf("%s has %d bytes, want at most %d", filepath.Base(program), size, maxCLISize)
 	}
 	if len(noticeFiles) == 0 {
 		t.Fatal("the third-party notices are missing")

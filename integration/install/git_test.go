@@ -92,6 +92,9 @@ go/bin/holdfast --store "$STORE_URL" run cli -- sh -c 'echo token $HOLDFAST_FENC
 		u.write(t, "python/app.py", pythonApplication)
 		install(t, "python", "python3 -m venv venv\nvenv/bin/"+installCommand(t, "Python"))
 		u.expectLock(t, "python/venv/bin/python python/app.py")
+		u.write(t, "python/tour.py", atNoon(pythonTour))
+		u.checkTour(t, "python/venv/bin/python python/tour.py", "python/venv/bin/holdfast")
+		u.checkCommand(t, "python/venv/bin/holdfast")
 
 		install(t, "python", "venv/bin/"+strings.Replace(installCommand(t, "Python"), "install", "wheel", 1))
 		u.expectLock(t, `cd python && venv/bin/pip install --no-index --target server ./*.whl
@@ -104,6 +107,9 @@ PYTHONPATH=server python3 app.py`)
 		u.write(t, "node/app.js", nodeApplication)
 		install(t, "node", "npm init -y\n"+command)
 		u.expectLock(t, "node node/app.js")
+		u.write(t, "node/tour.mjs", atNoon(nodeTour))
+		u.checkTour(t, "node node/tour.mjs", "node/node_modules/.bin/holdfast")
+		u.checkCommand(t, "node/node_modules/.bin/holdfast")
 
 		u.write(t, "node/app.mjs", strings.Replace(nodeApplication,
 			`const { Client } = require("holdfast-client")`, `import { Client } from "holdfast-client"`, 1))
@@ -113,11 +119,11 @@ node out/app.mjs`)
 
 		u.write(t, "packed/app.js", nodeApplication)
 		install(t, "packed", `npm init -y && npm install ./"$(npm pack --silent `+url+`)"`)
-		u.expectLock(t, "cd packed && npm ci && node app.js")
+		u.expectLock(t, "cd packed && npm ci && node_modules/.bin/holdfast --version && node app.js")
 
 		// A package from another platform must not hide the program on the PATH.
-		u.expectLock(t, `cp -r packed foreign && cd foreign/node_modules/holdfast-client/build/node/helper
-mv linux-* darwin-arm64 && echo broken >darwin-arm64/holdfastd
+		u.expectLock(t, `cp -r packed foreign && cd foreign/node_modules/holdfast-client/build/node/bin
+mv linux-* darwin-arm64 && echo broken >holdfast
 cd ~/foreign && PATH=$PATH:~/go/bin node app.js`)
 	})
 	t.Run("Java", func(t *testing.T) {
@@ -133,7 +139,12 @@ java -Dholdfast.tmpdir=extracted -cp 'target/dependency/*:classes' shop.Main`)
 		install(t, "clone", "git clone --quiet ~/origin . && make packages-python packages-node")
 		u.expectLock(t, "python3 -m pip install --no-index --target wheels clone/dist/*.whl\n"+
 			"PYTHONPATH=wheels python3 python/app.py")
-		u.expectLock(t, `cd packed && npm install --save-optional ~/clone/dist/holdfast-go-holdfastd-*.tgz
-rm -r node_modules/holdfast-client/build/node/helper && node app.js`)
+		u.expectLock(t, `cd packed && npm install --save-optional ~/clone/dist/holdfast-go-cli-*.tgz
+rm -r node_modules/holdfast-client/build/node/bin && node app.js`)
+		u.write(t, "vendored/app.js", nodeApplication)
+		u.expectLock(t, `cd vendored && npm init -y && cp ~/clone/dist/*.tgz .
+npm install --offline ./holdfast-client-*.tgz
+npm install --offline --save-optional ./holdfast-go-cli-*.tgz
+npm ci --offline && node_modules/.bin/holdfast --version && node app.js`)
 	})
 }

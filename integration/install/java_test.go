@@ -64,8 +64,8 @@ func acceptBundle(r *http.Request, dir string) error {
 }
 
 var mavenArtifacts = []string{
-	"holdfast-client", "holdfast-spring-boot-starter", "holdfastd-linux-amd64", "holdfastd-linux-arm64",
-	"holdfastd-darwin-amd64", "holdfastd-darwin-arm64", "holdfastd-windows-amd64",
+	"holdfast-client", "holdfast-spring-boot-starter", "holdfast-cli-linux-amd64", "holdfast-cli-linux-arm64",
+	"holdfast-cli-darwin-amd64", "holdfast-cli-darwin-arm64", "holdfast-cli-windows-amd64",
 }
 
 // publishToCentral uploads the release to a stand-in for Maven Central, which becomes the user's only repository. The
@@ -128,12 +128,12 @@ func checkPOM(t *testing.T, path string) {
 const programDependencies = `
     <dependency>
       <groupId>io.github.holdfast-go</groupId>
-      <artifactId>holdfastd-linux-` + runtime.GOARCH + `</artifactId>
+      <artifactId>holdfast-cli-linux-` + runtime.GOARCH + `</artifactId>
       <version>${env.VERSION}</version>
     </dependency>
     <dependency>
       <groupId>io.github.holdfast-go</groupId>
-      <artifactId>holdfastd-darwin-arm64</artifactId>
+      <artifactId>holdfast-cli-darwin-arm64</artifactId>
       <version>${env.VERSION}</version>
     </dependency>`
 
@@ -190,8 +190,8 @@ repositories.maven { url = System.getenv("CENTRAL"); allowInsecureProtocol = tru
 dependencies {
   def version = System.getenv("VERSION")
   implementation "io.github.holdfast-go:holdfast-spring-boot-starter:$version"
-  runtimeOnly "io.github.holdfast-go:holdfastd-linux-` + runtime.GOARCH + `:$version"
-  runtimeOnly "io.github.holdfast-go:holdfastd-darwin-arm64:$version"
+  runtimeOnly "io.github.holdfast-go:holdfast-cli-linux-` + runtime.GOARCH + `:$version"
+  runtimeOnly "io.github.holdfast-go:holdfast-cli-darwin-arm64:$version"
 }`
 
 const springApplication = `package shop;
@@ -209,7 +209,7 @@ public class Main {
   }
 }`
 
-// TestJava has no holdfastd on the PATH. Each application extracts the program into a directory of its own.
+// TestJava has no holdfast on the PATH. Each application extracts the program into a directory of its own.
 func TestJava(t *testing.T) {
 	u := newUser(t)
 	publishToCentral(t, u)

@@ -29,7 +29,7 @@ type npmRegistry struct {
 // The registry withholds this package after its upload, as npm does during its scan. The tarball appears after the
 // document, as it can behind a CDN.
 const (
-	scannedPackage = "@holdfast-go/holdfastd-darwin-arm64"
+	scannedPackage = "@holdfast-go/cli-darwin-arm64"
 	documentDelay  = 5 * time.Second
 	tarballDelay   = 15 * time.Second
 )
@@ -129,7 +129,7 @@ func publishToNPM(t *testing.T, u *user) {
 
 	uploads, documents := registry.state()
 	if len(uploads) != 6 || uploads[5] != "holdfast-client" {
-		t.Fatalf("uploads = %q, want holdfastd for five platforms, and then the client", uploads)
+		t.Fatalf("uploads = %q, want holdfast for five platforms, and then the client", uploads)
 	}
 	pins, _ := documents["holdfast-client"].Versions[version]["optionalDependencies"].(map[string]any)
 	for _, name := range uploads[:5] {
@@ -161,10 +161,14 @@ func TestNode(t *testing.T) {
 	u.setenv("WANTED", "holdfast-client@"+version)
 	const newProject = `cd "$(mktemp -d -p .)" && cp ../app.js . && echo '{}' >package.json` + "\n"
 	for name, script := range map[string]string{
-		"npm":  `npm install --ignore-scripts "$WANTED"`,
+		"npm":  `npm install --ignore-scripts "$WANTED" && npx --no -- holdfast --version`,
 		"pnpm": `~/tools/node_modules/.bin/pnpm add --ignore-scripts "$WANTED"`,
 
-		"lockfile from a Mac": `npm install --os=darwin --cpu=arm64 "$WANTED" && npm ci`,
+		"pnpm with the command": `echo 'publicHoistPattern: ["@holdfast-go/*"]' >pnpm-workspace.yaml
+~/tools/node_modules/.bin/pnpm add --ignore-scripts "$WANTED" && node_modules/.bin/holdfast --version`,
+
+		"lockfile from a Mac": `npm install --os=darwin --cpu=arm64 "$WANTED" && npm ci
+node_modules/.bin/holdfast --version`,
 
 		"bundle with the client external": `npm install "$WANTED"
 ~/tools/node_modules/.bin/esbuild app.js --bundle --platform=node --external:holdfast-client --outfile=out.js
@@ -173,11 +177,18 @@ mv out.js app.js`,
 		t.Run(name, func(t *testing.T) { u.expectLock(t, newProject+script+"\nnode app.js") })
 	}
 
+	t.Run("without a server", func(t *testing.T) {
+		u.write(t, "tour/app.mjs", atNoon(nodeTour))
+		u.run(t, `cd tour && npm init -y && npm install "$WANTED"`)
+		u.checkTour(t, "node tour/app.mjs", "tour/node_modules/.bin/holdfast")
+		u.checkCommand(t, "tour/node_modules/.bin/holdfast")
+	})
+
 	for name, test := range map[string]struct{ script, cause string }{
 		"node_modules from a Mac":       {`npm install --os=darwin --cpu=arm64 "$WANTED"`, "another platform"},
 		"without optional dependencies": {`npm install --omit=optional "$WANTED"`, "without optional dependencies"},
 
-		"not executable": {`npm install "$WANTED" && chmod -x node_modules/@holdfast-go/*/holdfastd`, "chmod +x"},
+		"not executable": {`npm install "$WANTED" && chmod -x node_modules/@holdfast-go/*/holdfast`, "chmod +x"},
 
 		"webpack": {`npm install "$WANTED"
 NODE_PATH=~/tools/node_modules node -e 'require("webpack")({ entry: "./app.js", target: "node", mode: "none" },
@@ -189,7 +200,7 @@ mv dist/main.js app.js`, "bundled"},
 mv out.js app.js && rm -r node_modules`, "bundled"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			u.expectFailure(t, newProject+test.script+"\nnode app.js", test.cause, "holdfastd on the PATH")
+			u.expectFailure(t, newProject+test.script+"\nnode app.js", test.cause, "holdfast on the PATH")
 		})
 	}
 }

@@ -1,4 +1,4 @@
-// The helper process, `holdfastd --stdio`, which waits for locks, renews them and talks to the store. See
+// The helper process, `holdfast --stdio`, which waits for locks, renews them and talks to the store. See
 // https://github.com/holdfast-go/holdfast/blob/main/docs/development/helper-protocol.md.
 
 import * as childProcess from "node:child_process";

@@ -1,5 +1,6 @@
-// Finds the package of holdfastd for this platform. In the build for bundlers, esm/packaged.js replaces this module.
+// Finds the program's package for this platform. In the build for bundlers, esm/packaged.js replaces this module.
 
+import { existsSync } from "node:fs";
 import { join } from "node:path";
 
 /** Returns where this installation expects the program. A bundler moves the code, but not the program. */
@@ -7,11 +8,12 @@ export function packagedPath(name: string): string | undefined {
   try {
     // The name is computed so that esbuild and others do not bundle index.js, whose result depends on its directory.
     // Without the file's name, webpack would try to parse every file in the package, and fail the build.
-    return require(`@holdfast-go/holdfastd-${process.platform}-${process.arch}/index.js`);
+    return require(`@holdfast-go/cli-${process.platform}-${process.arch}/index.js`);
   } catch {
     if (typeof __dirname !== "string") return undefined; // as in the sandbox of a test runner
     // A client from a checkout or a Git URL has its own; see prepare.cjs.
-    return join(__dirname, "helper", `${process.platform}-${process.arch}`, name);
+    const isForThisPlatform = existsSync(join(__dirname, "bin", `${process.platform}-${process.arch}`));
+    return isForThisPlatform ? join(__dirname, "bin", name) : undefined;
   }
 }
 
@@ -21,11 +23,11 @@ export function packagedPath(name: string): string | undefined {
  */
 export function declarePackagesForTracing(): void {
   try {
-    require.resolve("@holdfast-go/holdfastd-darwin-arm64/index.js");
-    require.resolve("@holdfast-go/holdfastd-darwin-x64/index.js");
-    require.resolve("@holdfast-go/holdfastd-linux-arm64/index.js");
-    require.resolve("@holdfast-go/holdfastd-linux-x64/index.js");
-    require.resolve("@holdfast-go/holdfastd-win32-x64/index.js");
+    require.resolve("@holdfast-go/cli-darwin-arm64/index.js");
+    require.resolve("@holdfast-go/cli-darwin-x64/index.js");
+    require.resolve("@holdfast-go/cli-linux-arm64/index.js");
+    require.resolve("@holdfast-go/cli-linux-x64/index.js");
+    require.resolve("@holdfast-go/cli-win32-x64/index.js");
   } catch {
     // Outside "try", an absent package would fail a bundler's build.
   }

@@ -4,7 +4,7 @@ import { spawn } from "node:child_process";
 for (const name of ["HOLDFAST_STORE", "HOLDFAST_PREFIX", "HOLDFAST_ACCESS_TOKEN"]) delete process.env[name];
 
 const NOT_INSTALLED =
-  "holdfastd is not on the PATH: run 'go install ./cmd/holdfastd' at the top of the repository and add " +
+  "holdfastd is not on the PATH: run 'go install ./cmd/...' at the top of the repository and add " +
   "~/go/bin to the PATH, or set HOLDFAST_TEST_URL to the URL of a running daemon";
 
 /** Starts a daemon that lasts until this process exits, and resolves to its URL. */

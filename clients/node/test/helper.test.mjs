@@ -17,7 +17,7 @@ const path = process.env.PATH;
 const testingModule = createRequire(import.meta.url).resolve("holdfast-client/testing");
 const realProgram = path
   .split(":")
-  .map((directory) => `${directory}/holdfastd`)
+  .map((directory) => `${directory}/holdfast`)
   .find(existsSync);
 
 let directory, locks, warnings;
@@ -38,7 +38,7 @@ afterEach(async () => {
 
 /** Makes a shell script the program that the next helper runs. */
 function install(script) {
-  writeFileSync(`${directory}/holdfastd`, `#!/bin/sh\n${script}\n`, { mode: 0o755 });
+  writeFileSync(`${directory}/holdfast`, `#!/bin/sh\n${script}\n`, { mode: 0o755 });
   process.env.PATH = `${directory}:${path}`;
 }
 
@@ -63,7 +63,7 @@ test("a program that is no helper is named, and is not started again and again",
     ["echo usage; read line", "wrote a line that is not JSON"],
   ]) {
     install(script);
-    const message = new RegExp(`"${directory}/holdfastd --stdio" ${problem}.*from the same release`);
+    const message = new RegExp(`"${directory}/holdfast --stdio" ${problem}.*from the same release`);
     await assert.rejects(locks.acquire("a"), { name: "HoldfastError", message });
     await assert.rejects(locks.lead("a", assert.fail), { name: "HoldfastError", message });
   }
@@ -99,7 +99,7 @@ test("an application's mock of spawn does not replace the helper", async (t) => 
 
 test("a missing program ends even a campaign", async () => {
   process.env.PATH = "/nonexistent";
-  await assert.rejects(locks.lead("a", assert.fail), { name: "HoldfastError", message: /needs holdfastd/ });
+  await assert.rejects(locks.lead("a", assert.fail), { name: "HoldfastError", message: /needs the program holdfast/ });
 });
 
 test("an error that spawn throws fails the call", async (t) => {

@@ -234,8 +234,8 @@ sysconfig.get_path = lambda _: {str(tmp_path)!r}
 path = os.environ.pop("PATH")
 with raises(holdfast.HoldfastError) as raised:
     locks.acquire(name)
-assert "put holdfastd on the PATH" in str(raised.exception)
-pathlib.Path({str(tmp_path)!r}, "holdfastd").touch()
+assert "put holdfast on the PATH" in str(raised.exception)
+pathlib.Path({str(tmp_path)!r}, "holdfast").touch()
 with raises(holdfast.HoldfastError) as raised:
     locks.acquire(name)
 assert "chmod +x" in str(raised.exception)
@@ -247,14 +247,14 @@ locks.acquire(name).release()
 
 def install(directory, script):
     """Make a shell script the next helper process, and return the code that has a program use it."""
-    program = directory / "holdfastd"
+    program = directory / "holdfast"
     program.write_text(f"#!/bin/sh\n{script}\n")
     program.chmod(0o755)
     return f"holdfast._helper.find_program = lambda: {str(program)!r}"
 
 
 def test_program_that_lacks_threads_or_memory_is_tried_again(stored, tmp_path):
-    script = f'mkdir {tmp_path}/1 2>&- && exit 2; mkdir {tmp_path}/2 2>&- && exit 2; exec holdfastd "$@"'
+    script = f'mkdir {tmp_path}/1 2>&- && exit 2; mkdir {tmp_path}/2 2>&- && exit 2; exec holdfast "$@"'
     code = """
 with raises(holdfast.UnavailableError) as raised:
     locks.try_acquire(name)

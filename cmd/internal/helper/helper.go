@@ -1,4 +1,4 @@
-// Package helper implements "holdfastd --stdio", the helper process of the clients for other languages. It runs Go's
+// Package helper implements "holdfast --stdio", the helper process of the clients for other languages. It runs Go's
 // client on behalf of the application that has started it, so that those clients need no lock of their own.
 //
 // The two processes exchange lines of JSON, which docs/development/helper-protocol.md specifies. A [session] reads

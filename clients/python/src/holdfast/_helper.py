@@ -1,4 +1,4 @@
-"""The helper process, `holdfastd --stdio`, which waits for locks, renews them and talks to the store.
+"""The helper process, `holdfast --stdio`, which waits for locks, renews them and talks to the store.
 
 Three threads serve it: a heartbeat, a reader and a writer. Callers only add whole lines to a queue and wait for
 signals. An exception from a signal handler therefore cannot leave a message half sent or half handled, and a blocked

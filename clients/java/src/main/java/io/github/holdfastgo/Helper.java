@@ -34,7 +34,7 @@ import java.util.concurrent.atomic.AtomicReference;
 import java.util.regex.Pattern;
 
 /**
- * One run of the helper process, {@code holdfastd --stdio}, which waits for locks, renews them and
+ * One run of the helper process, {@code holdfast --stdio}, which waits for locks, renews them and
  * talks to the store for all clients in this JVM.
  *
  * <p>Three daemon threads serve it: one reads, one writes, and one watches the time. None of them
@@ -410,7 +410,7 @@ final class Helper {
   private Failure wrongProgram(String problem) {
     String remedy =
         "restart the application if its packages have changed since it started, or else install"
-            + " the client and holdfastd from the same release";
+            + " the client and the program holdfast from the same release";
     return Failure.of("other", program + " " + problem + "; " + remedy);
   }
 

@@ -13,11 +13,12 @@ import (
 
 	"golang.org/x/sys/windows"
 
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
 )
 
 // ownConsoleEnv tells a test that no other process is attached to its console.
-const ownConsoleEnv = "HOLDFASTD_TEST_OWN_CONSOLE"
+const ownConsoleEnv = "HOLDFAST_TEST_OWN_CONSOLE"
 
 // Java cannot keep the helper off its console, so the helper gets every Ctrl-C that the application does.
 func TestHelperSurvivesCtrlC(t *testing.T) {
@@ -30,7 +31,7 @@ func TestHelperSurvivesCtrlC(t *testing.T) {
 	interrupts := make(chan os.Signal, 1)
 	signal.Notify(interrupts, os.Interrupt)
 
-	helper := daemonCommand(t.Context(), "--stdio")
+	helper := exec.CommandContext(t.Context(), binary, "--stdio")
 	stdin, err := helper.StdinPipe()
 	must(t, err)
 	stdout, err := helper.StdoutPipe()
@@ -39,10 +40,10 @@ func TestHelperSurvivesCtrlC(t *testing.T) {
 	lines := bufio.NewScanner(stdout)
 	lines.Scan() // it is ready
 
-	// One is not enough, because main catches the first, for the daemon's graceful shutdown.
+	// One is not enough, because a program may catch the first for a graceful shutdown.
 	for range 2 {
 		must(t, windows.GenerateConsoleCtrlEvent(windows.CTRL_C_EVENT, 0))
-		waitFor(t, "Ctrl-C to arrive", func() bool { return len(interrupts) > 0 })
+		storetest.WaitFor(t, "Ctrl-C to arrive", func() bool { return len(interrupts) > 0 })
 		<-interrupts
 		testserver.Sleep(500 * time.Millisecond) // for the helper to get it too; without that, the test is merely weaker
 	}

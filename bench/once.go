@@ -20,6 +20,7 @@ import (
 const (
 	slowLink  = 20 * time.Millisecond
 	crowdLink = 4 * time.Millisecond
+	usualLink = time.Millisecond
 )
 
 // runWait is how long a call waits for its run to begin.
@@ -146,4 +147,46 @@ func measureRuns(j *job, _ *store, lib *library) (sample, error) {
 		"runs_per_s":  n / u.elapsed().Seconds(),
 		"refused_pct": 100 * refused / (refused + float64(runs.Load())),
 	}, nil
+}
+
+// measureGuesses times a lone caller's first runs and replays. A call guesses from the previous call whether it will
+// need its lock, so the guess is always right in a series of one kind, and always wrong if the kinds alternate.
+func measureGuesses(j *job, _ *store, lib *library) (sample, error) {
+	run, err := lib.openOnce(j.Addrs, j.Clients)
+	if err != nil {
+		return nil, err
+	}
+	const firstRun, replay = "first_run", "replay"
+	key := rand.Text()
+	if _, err := run(key); err != nil { // the first call connects, and creates the table
+		return nil, err
+	}
+	result := sample{}
+	for _, series := range []struct {
+		kinds  []string
+		suffix string
+	}{
+		{[]string{firstRun}, "_ms"},
+		{[]string{replay}, "_ms"},
+		{[]string{firstRun, replay}, "_alternating_ms"},
+	} {
+		total := map[string]time.Duration{}
+		rounds := 0
+		for end := time.Now().Add(j.Duration); time.Now().Before(end); rounds++ {
+			for _, kind := range series.kinds {
+				if kind == firstRun {
+					key = rand.Text()
+				}
+				start := time.Now()
+				if ran, err := run(key); !ran || err != nil {
+					return nil, errors.Join(fmt.Errorf("a %s has failed", kind), err)
+				}
+				total[kind] += time.Since(start)
+			}
+		}
+		for kind, elapsed := range total {
+			result[kind+series.suffix] = 1000 * elapsed.Seconds() / float64(rounds)
+		}
+	}
+	return result, nil
 }

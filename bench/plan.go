@@ -64,6 +64,11 @@ var sections = []*section{
 		},
 	},
 	{
+		name: "once-guess", measure: measureGuesses, clients: []int{1}, repeated: true,
+		stores:  []*store{distant(&redis, redisURL, "", usualLink), distant(&postgres, postgresURL, smallPool, usualLink)},
+		accepts: func(l *library) bool { return l.name == holdfastName }, // a daemon makes no guess
+	},
+	{
 		name: "once-crowd", measure: measureRuns, clients: []int{16, 256, 1024},
 		stores: []*store{
 			distant(&postgres, postgresURL, smallPool, crowdLink), distant(&mysql, mysqlURL, smallPool, crowdLink),

@@ -30,6 +30,10 @@ type OpenOptions struct {
 	// because one database may have to serve dozens of those.
 	SmallestPool bool
 
+	// OutliveProcess asks for holds that last for their TTL even if this process dies, because it takes them for another
+	// process. A store that cannot do that still reports driver.Info.ConnectionBound.
+	OutliveProcess bool
+
 	// AccessToken is the secret for a daemon whose URL has none. Other stores ignore it.
 	AccessToken string
 

@@ -23,8 +23,8 @@ func Fingerprint(owner string) string {
 }
 
 // RetiredOwner returns the owner that replaces h's in a delayed release. It is usually random, because a caller of the
-// daemon may use one owner twice. A store with delayed release sees a MinimumEnd only as a member of a quorum, which
-// never reuses an owner. All members must then choose the same one, or the quorum could not list or break the lock.
+// daemon may use one owner twice. A MinimumEnd comes only from a client, which never reuses an owner. All members of
+// a quorum must then choose the same one, or the quorum could not list or break the lock.
 func RetiredOwner(h *driver.Hold) string {
 	if h.MinimumEnd == 0 {
 		return driver.NewRetiredOwner()

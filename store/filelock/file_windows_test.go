@@ -23,7 +23,7 @@ func childWith(files []*os.File) *exec.Cmd {
 func TestHeldFileIsReadableButNotRemovable(t *testing.T) {
 	dir := t.TempDir()
 	defer acquire(t, openDir(t, "/"+filepath.ToSlash(dir))).Release()
-	path := filepath.Join(dir, "job.lock")
+	path := filepath.Join(dir, "job.hold")
 	if _, err := os.ReadFile(path); err != nil {
 		t.Error(err)
 	}

@@ -17,8 +17,9 @@ import (
 // A lock file gets the directory's permissions only after it has been created with those that the umask allows.
 func TestSecondUserWaitsForPermissionsOfNewFile(t *testing.T) {
 	t.Chdir(t.TempDir()) // the second user has no access to its parent
-	storetest.Must(t, errors.Join(os.Chmod(".", 0o777), os.WriteFile("job.lock", nil, 0o444)))
-	s := &store{dir: ".", perm: 0o666, idle: map[string]*file{}}
+	storetest.Must(t, errors.Join(os.Chmod(".", 0o777), os.WriteFile("job.hold", nil, 0o444)))
+	s := openStore(t, t.TempDir())
+	s.dir, s.permissions.mode = ".", 0o666
 	defer s.Close()
 
 	synctest.Test(t, func(t *testing.T) {
@@ -32,7 +33,7 @@ func TestSecondUserWaitsForPermissionsOfNewFile(t *testing.T) {
 		if _, err := s.Acquire(t.Context(), r); !errors.Is(err, fs.ErrPermission) {
 			t.Fatalf("Acquire of a file that stays read-only = %v, want a permission error", err)
 		}
-		time.AfterFunc(50*time.Millisecond, func() { os.Chmod("job.lock", 0o666) })
+		time.AfterFunc(50*time.Millisecond, func() { os.Chmod("job.hold", 0o666) })
 		h, err := s.Acquire(t.Context(), r)
 		storetest.Must(t, err)
 		s.Release(t.Context(), h, 0)

@@ -27,7 +27,6 @@ func TestBadSettingsNameTheRemedy(t *testing.T) {
 		{fields{"url": "localhost:6379"}, "invalid", "redis://"},
 		{fields{"url": "redis://:secret@host:port"}, "invalid", "check the address"},
 		{fields{"url": "memory://"}, "invalid", "FakeClient"},
-		{fields{"url": "file://" + t.TempDir()}, "invalid", "embedded store"},
 		{fields{"url": "http://a/locks,http://b"}, "invalid", "same scheme and path"},
 		{fields{"url": "http://:secret@a"}, "invalid", "holdfast or holdfasts"},
 		{fields{"url": "http://a,b"}, "invalid", "host and port"},

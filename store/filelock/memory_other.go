@@ -1,0 +1,5 @@
+//go:build !linux
+
+package filelock
+
+func isInMemory(string) bool { return false }

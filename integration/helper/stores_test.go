@@ -59,15 +59,12 @@ func TestStores(t *testing.T) {
 				row = store.Name
 			}
 			t.Parallel()
-			switch {
-			case !store.ConnectionBound:
-				testOperations(t, store.Start(t), row)
-			case store.Name != "Files":
+			if store.ConnectionBound {
 				tier.Long(t)
-				fallthrough
-			default:
 				startApp(t, fields{"url": store.Start(t)}).fail("invalid", "lock", "a")
+				return
 			}
+			testOperations(t, store.Start(t), row)
 		})
 	}
 }

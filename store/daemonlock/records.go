@@ -18,10 +18,22 @@ type link = delegate.Link
 // and audit find them with [delegate.Of].
 type records struct{ client *client }
 
+var _ audit.Daemon = records{}
+
 // ReportDeadlock implements [audit.Daemon], so that the daemon's log, metrics and console include the deadlock.
 func (r records) ReportDeadlock(ctx context.Context, d *audit.Deadlock) error {
 	request := wire.DeadlockReport{Label: d.Label, Waited: wire.WholeMillis(d.Waited), Cycle: d.Cycle}
 	return r.client.do(ctx, &call{path: "/v1/report-deadlock", request: request})
+}
+
+// AuditLog implements [audit.Daemon].
+func (r records) AuditLog(ctx context.Context, prefix string) iter.Seq2[audit.Record, error] {
+	type auditPage struct {
+		Records []audit.Record
+		Next    string
+	}
+	unpack := func(page *auditPage) ([]audit.Record, string) { return page.Records, page.Next }
+	return list(ctx, r.client, "/v1/audit", prefix, unpack)
 }
 
 // SaveJobRun lets [jobs.Registry.Save] leave the work to the daemon.

@@ -10,6 +10,17 @@ import (
 	"github.com/holdfast-go/holdfast/holdfasttest"
 )
 
+func ExampleStore_Hold() {
+	store := holdfasttest.New()
+	locks, _ := holdfast.New(store, nil)
+	defer locks.Close()
+
+	store.Hold("import")
+	err := locks.Do(context.Background(), "import", func(context.Context) error { return nil }, holdfast.Wait(0))
+	fmt.Println(errors.Is(err, holdfast.ErrHeld))
+	// Output: true
+}
+
 func ExampleStore_Lose() {
 	store := holdfasttest.New()
 	locks, _ := holdfast.New(store, &holdfast.Options{TTL: time.Second})

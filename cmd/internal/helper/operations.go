@@ -14,7 +14,7 @@ import (
 
 // startOperation starts a call that holds no lock.
 func (c *client) startOperation(r *request) {
-	if c.settings.Fake && (r.Op == "lose" || r.Op == "reset") {
+	if c.settings.Fake && (r.Op == "hold" || r.Op == "lose" || r.Op == "reset") {
 		c.answer(r) // a test expects its next call to see the effect, and the fake store does not block
 		return
 	}
@@ -68,6 +68,8 @@ func (c *client) perform(ctx context.Context, b *backend, r *request, done *even
 		err = c.listJobs(ctx, b, r, done)
 	case r.Op == "break", r.Op == "lose" && c.settings.Fake:
 		done.Removed, err = forceRelease(ctx, locks, r)
+	case r.Op == "hold" && c.settings.Fake:
+		err = c.hold(ctx, locks, r.Name)
 	case r.Op == "reset" && c.settings.Fake:
 		err = c.reset(ctx, locks)
 	case r.Op == "forget":
@@ -99,6 +101,15 @@ func ping(ctx context.Context, locks *holdfast.Client) error {
 		return lockErr.Err // the application has not named a lock
 	}
 	return err
+}
+
+// hold gives a fake's lock to somebody else. Like reset, it first breaks the lock through the client.
+func (c *client) hold(ctx context.Context, locks *holdfast.Client, name string) error {
+	if _, err := forceRelease(ctx, locks, &request{Name: name}); err != nil {
+		return err
+	}
+	c.fake.Hold(c.settings.Prefix + name)
+	return nil
 }
 
 // reset empties a fake. It breaks the locks through the client, whose leases would otherwise last until a renewal.

@@ -67,6 +67,21 @@ final class MemoryDaemon implements Channel
     {
     }
 
+    /** Gives a free lock to a holder that never expires. */
+    public function occupy(string $name): void
+    {
+        $this->lastToken++;
+        $this->holds["other-$this->lastToken"] = [
+            'name' => $name,
+            'label' => 'another process',
+            'limit' => LockOptions::EXCLUSIVE,
+            'token' => (string) $this->lastToken,
+            'since' => Time::now(),
+            'until' => INF,
+            'ttl_ms' => 86_400_000,
+        ];
+    }
+
     public function evict(string $name): void
     {
         $this->holds = array_diff_key($this->holds, $this->holdersOf($name));

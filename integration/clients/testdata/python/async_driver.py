@@ -127,6 +127,9 @@ class Caller:
     async def force_release(self, **args):
         return {"result": await self.client.force_release(**args)}
 
+    async def hold(self, name):
+        self.client.hold(name)
+
     async def lose(self, name):
         self.client.lose(name)
 

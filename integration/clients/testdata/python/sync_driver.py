@@ -135,6 +135,9 @@ class Caller:
     def force_release(self, **args):
         return {"result": self.client.force_release(**args)}
 
+    def hold(self, name):
+        self.client.hold(name)
+
     def lose(self, name):
         self.client.lose(name)
 

@@ -10,7 +10,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
-	"strings"
+	"regexp"
 	"testing"
 
 	"github.com/holdfast-go/holdfast/driver"
@@ -50,7 +50,7 @@ func TestTLSModes(t *testing.T) {
 		conn, err := tls.Dial("tcp", server.Listener.Addr().String(), config)
 		if err == nil {
 			conn.Close()
-		} else if !strings.Contains(ExplainTLS(err).Error(), "tls=verify-ca") {
+		} else if !regexp.MustCompile("ca-certificates.*ca=FILE.*tls=verify-ca").MatchString(ExplainTLS(err).Error()) {
 			t.Errorf("%+v: error %q does not name the remedy", tt, ExplainTLS(err))
 		}
 		if (err == nil) != tt.connects {

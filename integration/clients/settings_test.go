@@ -157,7 +157,10 @@ func storeURLIsRefused(s *scenario) {
 func noAddress(s *scenario) {
 	d := startDriver(s.T, s.lang, fields{"fake": true})
 	refusal := s.refusedSetting(d, nil)
-	s.expectRemedy(refusal, "HOLDFAST_STORE")
+	for _, r := range []reply{refusal, d.call("invalid", "open", fields{"urls": ""})} {
+		s.expectRemedy(r, "HOLDFAST_STORE")
+		s.expectRemedy(r, "HOLDFAST_PREFIX")
+	}
 	if s.lang == java {
 		s.expectRemedy(refusal, "holdfast.urls") // for Spring, whose starter leaves the default to the client
 	}

@@ -68,8 +68,12 @@ func Variable(name, value string) error {
 var freeText = regexp.MustCompile(`:.*@(tcp[46]?|unix)\(|:[^?]*@|[?&][^=&\s]+=( *[^&\s#])*`)
 
 // URL is like [Variable] for a store's URL, wherever that comes from. The error does not quote the URL, but names
-// [StoreVariable] if that has it.
+// [StoreVariable] if that has it. An empty URL is an error too.
 func URL(url string) error {
+	if url == "" {
+		return fmt.Errorf("%w URL: it is empty, and must begin with a store's scheme; if it comes from %s, set that "+
+			"variable, and %s", driver.ErrInvalid, StoreVariable, PrefixReminder)
+	}
 	if format.IsKeywordString(url) {
 		return nil // it has quotes and spaces of its own, and its parser rejects the rest
 	}

@@ -6,7 +6,7 @@ import type { Socket } from "node:net";
 import { Call } from "./call.js";
 import { clearInterval, now, setImmediate, setInterval } from "./clock.js";
 import { inBackground } from "./context.js";
-import { findProgram, missingProgram, wrongProgram } from "./program.js";
+import { findProgram, forbiddenProgram, missingProgram, wrongProgram } from "./program.js";
 import { type Failure, type Json, type Message, refusal } from "./protocol.js";
 
 // An application's tests may mock `spawn` later on, and the helper must still be started by the real one.
@@ -217,6 +217,8 @@ export class Helper {
       this.#onDeath(`could not be started: ${message}`);
     } else if (code === "ENOENT" || code === "EACCES") {
       this.#stop(missingProgram());
+    } else if (code === "ERR_ACCESS_DENIED") {
+      this.#stop(forbiddenProgram());
     } else {
       this.#stop(wrongProgram(this.#program, `could not be started (${message})`));
     }

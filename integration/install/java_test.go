@@ -84,7 +84,8 @@ gpg --quick-generate-key rehearsal@example.com rsa3072 sign
 gpg --armor --export-secret-keys >key.asc`)
 	publish := `MAVEN_CENTRAL_USERNAME=name MAVEN_CENTRAL_PASSWORD=secret MAVEN_GPG_KEY=$(cat key.asc) \
 MAVEN_GPG_PASSPHRASE=secret "$PUBLISH" maven "$DIST" ` + address
-	u.expectFailure(t, `mkdir partial && cp "$DIST"/holdfast-* partial && DIST=partial && `+publish, "is missing")
+	u.expectFailure(t, `cp -r "$DIST" partial && rm partial/holdfast-cli-windows-* && DIST=partial && `+publish,
+		"is missing")
 	u.run(t, publish)
 	u.run(t, publish) // which must upload nothing
 

@@ -236,8 +236,13 @@ func TestPHPQuickStart(t *testing.T) {
 	// The client has no dependencies, so Composer needs no registry.
 	t.Setenv("COMPOSER_HOME", t.TempDir())
 	must(t, run(t.TempDir(), "composer", "--no-interaction", "config", "--global", "repositories.packagist", "false"))
+	var d daemon
+	must(t, d.start("--store", strings.TrimPrefix(newFileStore(t), "HOLDFAST_STORE=")))
+	t.Cleanup(d.Close)
 	page := loadReadme(t, "php")
+	page.text = strings.ReplaceAll(page.text, "127.0.0.1:4653", d.Addr())
 	project := page.followQuickStart(t)
+	t.Setenv("HOLDFAST_STORE", d.url())
 
 	page.text += "\n## Check\n```php\necho count($locks->inspect('report')->holders), ' holders';\n```"
 	page.saveExamples(t, "php", filepath.Join(project, "examples.php"), "Elect a leader", "Testing")

@@ -41,11 +41,11 @@ import (
 	"os"
 
 	"github.com/holdfast-go/holdfast"
-	"github.com/holdfast-go/holdfast/store/redislock"
+	"github.com/holdfast-go/holdfast/store/anystore"
 )
 
 func main() {
-	locks, err := redislock.Open(context.Background(), os.Getenv("STORE_URL"), nil)
+	locks, err := anystore.Open(context.Background(), os.Getenv("STORE_URL"), nil)
 	if err != nil {
 		panic(err)
 	}

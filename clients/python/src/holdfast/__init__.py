@@ -2,7 +2,7 @@
 
 Use Client in blocking code and AsyncClient with asyncio. The module holdfast.testing has a fake of each.
 
-    locks = holdfast.Client("redis://127.0.0.1:6379")
+    locks = holdfast.Client()  # reads HOLDFAST_STORE
     with locks.lock("orders/42", wait=5) as lease:
         save(order, fencing_token=lease.token)
 

@@ -30,8 +30,8 @@ func TestNodePermissionModel(t *testing.T) {
 	const program = `const { FakeClient } = require(process.argv[1]);
 new FakeClient().withLock("a", () => "locked").then(console.log, (error) => console.log(error.message));`
 	for flags, want := range map[string]string{
-		"--permission":                                   "start Node.js with --allow-child-process",
-		"--permission --allow-child-process --allow-net": "locked",
+		"--permission":                       "start Node.js with --allow-child-process",
+		"--permission --allow-child-process": "locked",
 	} {
 		args := append(strings.Fields(flags), "--allow-fs-read="+nodeDir(), "-e", program)
 		cmd := exec.CommandContext(t.Context(), "node", append(args, filepath.Join(nodeDir(), "dist/testing.js"))...)

@@ -4,9 +4,11 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/holdfast-go/holdfast/internal/callinfo"
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/once/oncetest"
@@ -15,7 +17,8 @@ import (
 
 func openResults(t *testing.T, url string) once.ResultStore {
 	t.Helper()
-	store, err := filelock.OpenStore(t.Context(), url)
+	options := callinfo.OpenOptions{OutliveProcess: strings.HasSuffix(url, "/helper")}
+	store, err := filelock.OpenStore(callinfo.WithOpenOptions(t.Context(), options), url)
 	storetest.Must(t, err)
 	t.Cleanup(func() { store.Close() })
 	results, err := once.ResultsOf(t.Context(), store)
@@ -25,9 +28,13 @@ func openResults(t *testing.T, url string) once.ResultStore {
 
 func TestResultStore(t *testing.T) {
 	t.Parallel()
-	url := "file://" + t.TempDir()
-	oncetest.Run(t, func(t *testing.T) once.ResultStore { return openResults(t, url) })
-	storetest.WantLimitedSteps(t, openResults(t, url))
+	for _, mode := range []string{"process", "helper"} {
+		t.Run(mode, func(t *testing.T) {
+			url := "file://" + t.TempDir() + "/" + mode
+			oncetest.Run(t, func(t *testing.T) once.ResultStore { return openResults(t, url) })
+			storetest.WantLimitedSteps(t, openResults(t, url))
+		})
+	}
 }
 
 func TestResultsSurviveCopy(t *testing.T) {

@@ -28,6 +28,7 @@ import (
 type appWorkload struct {
 	contended bool          // each caller is a process, and all of them want one lock
 	postgres  bool          // the store is PostgreSQL instead of Redis
+	files     bool          // the store is a directory on a disk, and there is no daemon
 	roundTrip time.Duration // to the store; a daemon is always on the application's host
 }
 
@@ -48,7 +49,7 @@ func (r *runner) measureApps(ctx context.Context, g group, cells []*cell) error 
 	srv := &server{}
 	defer srv.close()
 	b := &testbed{appWorkload: *g.section.apps, language: g.store.language, apps: map[*library][]*app{}}
-	if err := b.start(srv); err != nil {
+	if err := b.start(srv, r.opts.DataDir); err != nil {
 		return err
 	}
 	defer b.stopApps()
@@ -66,8 +67,14 @@ func (r *runner) measureApps(ctx context.Context, g group, cells []*cell) error 
 }
 
 // start installs the application, and starts the store and a shared daemon.
-func (b *testbed) start(srv *server) (err error) {
+func (b *testbed) start(srv *server, dataDir string) (err error) {
 	if b.dir, err = b.install(); err != nil {
+		return err
+	}
+	if b.files {
+		dir, err := os.MkdirTemp(dataDir, "bench")
+		srv.add(dir, func() { _ = os.RemoveAll(dir) })
+		b.storeURL = "file://" + dir
 		return err
 	}
 	urlFormat, addr, err := b.startStore(srv)
@@ -154,7 +161,7 @@ func (b *testbed) measure(id cellID, window time.Duration) (sample, error) {
 	}
 	apps := b.apps[lib][:b.processes(id.Clients)]
 	pids := map[string][]int{}
-	if !b.postgres {
+	if b.redisPID != 0 {
 		pids["redis_cpu_us"] = []int{b.redisPID}
 	}
 	for _, a := range apps {
@@ -164,8 +171,13 @@ func (b *testbed) measure(id cellID, window time.Duration) (sample, error) {
 		pids["daemon_cpu_us"] = append(processesOf(b.daemonPath()), processesOf(filepath.Join(b.dir, "holdfast"))...)
 	}
 	var work time.Duration
-	if b.contended {
+	switch {
+	case b.contended && b.files:
+		work = fileHoldTime
+	case b.contended:
 		work = holdTime
+	case b.files:
+		window /= 4 // a cycle is short
 	}
 
 	before := map[string]time.Duration{}

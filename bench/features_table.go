@@ -17,7 +17,12 @@ var featureTablePattern = regexp.MustCompile(`(?m)^\| Feature \| Size \|.*\n(\|.
 
 // updateFeatureTable replaces the table of features on the page in the checkout at dir, if they have been measured.
 func (r *results) updateFeatureTable(dir string) error {
-	if !slices.ContainsFunc(r.Cells, func(c *cell) bool { return c.Section == featuresSection }) {
+	return r.updateTable(dir, featuresSection, featureTablePattern, r.featureTable)
+}
+
+// updateTable replaces the table that matches pattern, if the section has been measured.
+func (r *results) updateTable(dir, section string, pattern *regexp.Regexp, table func() string) error {
+	if !slices.ContainsFunc(r.Cells, func(c *cell) bool { return c.Section == section }) {
 		return nil
 	}
 	path := filepath.Join(dir, benchmarksPage)
@@ -25,10 +30,10 @@ func (r *results) updateFeatureTable(dir string) error {
 	if err != nil {
 		return err
 	}
-	if !featureTablePattern.Match(page) {
-		return fmt.Errorf("%s has no table that begins with the columns Feature and Size", path)
+	if !pattern.Match(page) {
+		return fmt.Errorf("%s has no table that matches %v", path, pattern)
 	}
-	return writeFile(path, featureTablePattern.ReplaceAllLiteral(page, []byte(r.featureTable())))
+	return writeFile(path, pattern.ReplaceAllLiteral(page, []byte(table())))
 }
 
 // featureTable returns a Markdown table with a row for each feature, and a column for each interface.

@@ -92,6 +92,8 @@ func (j judge) checkCosts() {
 		if limit, ok := minPostgresRates[c.Clients]; ok {
 			j.atLeast(limit, j.ratio("cycles_per_s", cirelloName, c.Clients), "the rate relative to "+cirelloName)
 		}
+	case c.Section == "files-crowd":
+		j.atMost(1, c.median("grant_ms"), "the time for a grant, in milliseconds")
 	case c.Section == "service":
 		j.atLeast(0.85, j.ratio("cycles_per_cpu_s", plainHTTPName, c.Clients), "the efficiency relative to "+plainHTTPName)
 	}
@@ -103,6 +105,9 @@ func (j judge) checkAgainst(peer *cell) {
 	ratio := func(metric string) float64 { return c.median(metric) / peer.median(metric) }
 	if limit, ok := minRates[c.cellID]; ok {
 		j.atLeast(limit, ratio("cycles_per_s"), "the rate relative to "+peer.Library)
+	}
+	if c.Section == "files-contended" {
+		j.atMost(0.2, ratio("wait_max_ms"), "the longest wait relative to "+peer.Library)
 	}
 	if c.Section == "election" {
 		j.atLeast(10, 1/ratio("exit_ms"), "the speedup of a takeover after an exit")

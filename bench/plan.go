@@ -84,6 +84,19 @@ var sections = []*section{
 		name: "apps-once", apps: &appWorkload{postgres: true, roundTrip: crowdLink}, clients: []int{16},
 		stores: []*store{nodeRuns},
 	},
+	{
+		name: "files", measure: measureLoopback, clients: []int{1}, durable: true, repeated: true,
+		stores: []*store{&files},
+	},
+	{
+		name: "files-crowd", measure: measureFileCrowd, clients: []int{fileCrowd}, durable: true, repeated: true,
+		stores: []*store{&files},
+	},
+	{name: "files-apps", apps: &appWorkload{files: true}, clients: []int{1}, stores: fileLanguages},
+	{
+		name: "files-contended", apps: &appWorkload{files: true, contended: true}, clients: []int{fileContenders},
+		stores: fileLanguages,
+	},
 	{name: featuresSection, clients: featureScales, stores: interfaces},
 }
 

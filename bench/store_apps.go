@@ -48,7 +48,10 @@ func pollingFast(l *library) *library {
 
 func hasDefaultWait(l *library) bool { return !l.app.waitVariant }
 
-var nodeJS = &language{dir: "node", command: []string{"node", "app.mjs"}, warmUp: 4 * time.Second}
+var (
+	nodeJS        = &language{dir: "node", command: []string{"node", "app.mjs"}, warmUp: 4 * time.Second}
+	pythonThreads = &language{dir: "python", command: []string{"venv/bin/python", "app.py", "threads"}, warmUp: time.Second}
+)
 
 // nodeRuns makes an idempotent run under a new key in each cycle.
 var nodeRuns = &store{
@@ -60,7 +63,7 @@ var nodeRuns = &store{
 var languages = []*store{
 	{
 		name: "python", title: "Python",
-		language: &language{dir: "python", command: []string{"venv/bin/python", "app.py", "threads"}, warmUp: time.Second},
+		language: pythonThreads,
 		libraries: []*library{
 			storeClient, redisPy, pollingFast(redisPy),
 			{name: "python-redis-lock", app: appLibrary{arg: "python-redis-lock"}},

@@ -3,8 +3,10 @@
 import { randomUUID } from "node:crypto";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
+import { fileURLToPath } from "node:url";
 import { Client } from "holdfast-client";
 import Redis from "ioredis";
+import lockfile from "proper-lockfile";
 import Redlock from "redlock";
 
 const TTL_MS = 30_000;
@@ -20,6 +22,16 @@ function openLibrary() {
   if (library === "holdfast-once") {
     const client = new Client(url);
     return (_, work) => client.once(randomUUID(), work); // a key that was used before would be replayed
+  }
+  if (library === "proper-lockfile") {
+    // It does not wait by default. These retries are as frequent as those of Python's filelock.
+    const options = { realpath: false, retries: { forever: true, minTimeout: 50, maxTimeout: 50 } };
+    const directory = fileURLToPath(url);
+    return async (name, work) => {
+      const release = await lockfile.lock(`${directory}/${name}`, options);
+      await work();
+      await release();
+    };
   }
   const polling = Number(retryMs) ? { retryDelay: Number(retryMs), retryJitter: Number(retryMs) / 2 } : {};
   const redlock = new Redlock([new Redis(url)], { retryCount: -1, ...polling });

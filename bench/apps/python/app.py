@@ -6,6 +6,7 @@ import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 
+import filelock
 import redis
 import redis.asyncio
 import redis_lock
@@ -34,6 +35,9 @@ def open_library():
         case "threads", "python-redis-lock":
             client = redis.Redis.from_url(url)
             return lambda name: redis_lock.Lock(client, name, expire=TTL, auto_renewal=True)
+        case "threads", "filelock":
+            directory = url.removeprefix("file://")
+            return lambda name: filelock.FileLock(f"{directory}/{name}.lock")
     sys.exit(f"unknown library {library} for {interface}")
 
 

@@ -81,7 +81,11 @@ func (c *Client) limitDelay(delay time.Duration) (time.Duration, error) {
 		return 0, nil
 	}
 	info := c.store.Info()
-	return min(delay, longestMinimum(&info)), info.CheckDelay(delay)
+	longest := maxHoldTime // the client keeps renewing the lock
+	if info.Detach {
+		_, longest = info.TTLRange()
+	}
+	return min(delay, longest), info.CheckDelay(delay)
 }
 
 // endWithRelease ends an active lease. The caller must send the returned release and then call client.wg.Done. The

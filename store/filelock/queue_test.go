@@ -6,12 +6,15 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
+	"github.com/holdfast-go/holdfast/internal/fixtures/tier"
 )
 
 func TestBlockersAgreeWithCountHolders(t *testing.T) {
@@ -41,7 +44,7 @@ func pauseInChange(t *testing.T, s *store) (resume func()) {
 	f, err := openFile(s.path("job"), nil)
 	storetest.Must(t, err)
 	t.Cleanup(func() { _ = f.Close() })
-	storetest.Must(t, f.lockMutex(t.Context()))
+	storetest.Must(t, f.lockMutex(t.Context(), new(turnstile)))
 	return func() { f.unlock(mutex) }
 }
 
@@ -156,4 +159,57 @@ func TestEarlierVersionIsExcluded(t *testing.T) {
 	old, err = openFile(path, &s.permissions)
 	storetest.Must(t, err)
 	storetest.Must(t, old.Close())
+}
+
+// Once its client has closed, a handle may be in use elsewhere.
+func TestReleaseAfterCloseSparesAdoptedHold(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	c := openDir(t, dir)
+	handle, err := acquire(t, c, holdfast.TTL(time.Hour)).Detach(t.Context())
+	storetest.Must(t, err)
+	adopted, err := c.Adopt(t.Context(), handle)
+	storetest.Must(t, errors.Join(err, c.Close()))
+	_ = adopted.Release() // it has been lost
+	wantHeld(t, openStore(t, dir))
+}
+
+func TestMinimumHoldTimeCanExceedTheLongestTTL(t *testing.T) {
+	const week = 7 * 24 * time.Hour
+	dir := t.TempDir()
+	c, s := openDir(t, dir), openStore(t, dir)
+	lease := acquire(t, c, holdfast.HoldAtLeast(week))
+	rewrite(t, s, func(e *entry) {
+		if e.keep < week-time.Minute {
+			t.Errorf("while the work runs, the file records a minimum of %v, want %v", e.keep, week)
+		}
+	})
+	storetest.Must(t, errors.Join(lease.Release(), c.Close()))
+	wantExpiry(t, s, week)
+}
+
+// A release wakes all readers at once, and each then changes the file.
+func TestCrowdOfReadersInOneProcess(t *testing.T) {
+	tier.Slow(t)
+	const readers = 1000
+	s := openStore(t, t.TempDir())
+	writer := mustAcquire(t, s, request(driver.ExclusiveLimit))
+	var failures atomic.Int32
+	var wg sync.WaitGroup
+	for range readers {
+		wg.Go(func() {
+			r := request(driver.SharedLimit)
+			r.Wait = true
+			h, err := s.Acquire(t.Context(), r)
+			if err == nil {
+				err = s.Release(t.Context(), h, 0)
+			}
+			if err != nil && failures.Add(1) == 1 {
+				t.Error(err)
+			}
+		})
+	}
+	storetest.WaitFor(t, "the readers", func() bool { return t.Failed() || len(mustInspect(t, s).Waiters) == readers })
+	storetest.Must(t, s.Release(t.Context(), writer, 0))
+	wg.Wait()
 }

@@ -118,8 +118,10 @@ func TestRootLeavesFilesToTheDirectorysOwner(t *testing.T) {
 }
 
 func TestDirectoryInMemory(t *testing.T) {
-	// Unlike a mount of the test's own, these are visible to every goroutine.
-	inMemory, onDisk := tempDirIn(t, "/dev/shm"), tempDirIn(t, "/var/tmp")
+	// Unlike a mount of the test's own, this one is visible to every goroutine.
+	inMemory, err := os.MkdirTemp("/dev/shm", "filelock")
+	storetest.Must(t, err)
+	defer os.RemoveAll(inMemory)
 	run := func(url, key string) (string, error) {
 		c := openDir(t, url)
 		defer c.Close()
@@ -131,7 +133,7 @@ func TestDirectoryInMemory(t *testing.T) {
 		!strings.Contains(err.Error(), inMemory+" is in memory") || !strings.Contains(err.Error(), "accept=lost-results") {
 		t.Errorf("a new run in memory = %v, want %v with the directory and the remedy", err, holdfast.ErrUnsafe)
 	}
-	_, err := run(onDisk, "new")
+	_, err = run(storetest.DiskDir(t), "new")
 	storetest.Must(t, err)
 	stored, err := run(inMemory+"?accept=lost-results", "stored")
 	storetest.Must(t, err)
@@ -139,12 +141,4 @@ func TestDirectoryInMemory(t *testing.T) {
 		t.Errorf("a replay in memory = %q, %v; want %q", replayed, err, stored)
 	}
 	mustAcquire(t, openStore(t, inMemory), request(driver.ExclusiveLimit))
-}
-
-func tempDirIn(t *testing.T, parent string) string {
-	t.Helper()
-	dir, err := os.MkdirTemp(parent, "filelock")
-	storetest.Must(t, err)
-	t.Cleanup(func() { _ = os.RemoveAll(dir) })
-	return dir
 }

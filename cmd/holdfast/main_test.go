@@ -70,7 +70,7 @@ type env struct {
 
 func newFileEnv(t *testing.T) *env {
 	t.Parallel()
-	return &env{t, "file://" + t.TempDir(), t.TempDir()}
+	return &env{t, "file://" + storetest.DiskDir(t), t.TempDir()}
 }
 
 func newDaemonEnv(t *testing.T) *env {

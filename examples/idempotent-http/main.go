@@ -28,7 +28,8 @@ import (
 
 func main() {
 	addr := flag.String("addr", "localhost:8080", "address to listen on")
-	dir := flag.String("dir", filepath.Join(os.TempDir(), "holdfast-payments"), "absolute path for locks and results")
+	home, _ := os.UserHomeDir() // results must survive a reboot, which a temporary directory may not
+	dir := flag.String("dir", filepath.Join(home, ".holdfast-payments"), "absolute path for locks and results")
 	flag.Parse()
 
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)

@@ -6,11 +6,12 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/store/filelock"
 )
 
 func TestRetryAfterRestart(t *testing.T) {
-	dir := t.TempDir()
+	dir := storetest.DiskDir(t)
 	// post sends a request to a newly started instance.
 	post := func(user, body string, wantStatus int) string {
 		locks, err := filelock.Open(t.Context(), "file://"+dir, nil)

@@ -3,7 +3,6 @@ package filelock
 import (
 	"errors"
 	"os"
-	"runtime"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -35,7 +34,7 @@ func TestElapsedTime(t *testing.T) {
 }
 
 func TestUptimeKeepsPace(t *testing.T) {
-	if runtime.GOOS != "windows" && bootID() == 0 { // Wine has no boot counter
+	if bootID() == 0 {
 		t.Error("this boot has no ID")
 	}
 	const pause, granularity = 200 * time.Millisecond, 20 * time.Millisecond

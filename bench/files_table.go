@@ -20,7 +20,8 @@ func (r *results) updateFileTable(dir string) error {
 func (r *results) fileTable() string {
 	var table strings.Builder
 	fmt.Fprintf(&table, "| Language | Library | Free lock: CPU time | %[1]d processes: grants a second | "+
-		"%[1]d processes: longest wait | %d waiters: time per grant |\n|---|---|---|---|---|---|\n", fileContenders, fileCrowd)
+		"%[1]d processes: longest wait | %d waiters: time per grant |\n", fileContenders, fileCrowd)
+	table.WriteString("|---|---|---|---|---|---|\n")
 	for _, l := range files.libraries {
 		free := r.get(cellID{"files", files.name, l.name, 1})
 		crowd := r.get(cellID{"files-crowd", files.name, l.name, fileCrowd})

@@ -50,7 +50,9 @@ func hasDefaultWait(l *library) bool { return !l.app.waitVariant }
 
 var (
 	nodeJS        = &language{dir: "node", command: []string{"node", "app.mjs"}, warmUp: 4 * time.Second}
-	pythonThreads = &language{dir: "python", command: []string{"venv/bin/python", "app.py", "threads"}, warmUp: time.Second}
+	pythonThreads = &language{
+		dir: "python", command: []string{"venv/bin/python", "app.py", "threads"}, warmUp: time.Second,
+	}
 )
 
 // nodeRuns makes an idempotent run under a new key in each cycle.

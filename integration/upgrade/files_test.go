@@ -75,7 +75,8 @@ func (c *client) wantRefused(t *testing.T, lock string, flags ...string) {
 }
 
 func isRefusal(output []byte) bool {
-	return strings.Contains(string(output), "too many levels of symbolic links") && !strings.Contains(string(output), "RAN")
+	text := string(output)
+	return strings.Contains(text, "too many levels of symbolic links") && !strings.Contains(text, "RAN")
 }
 
 // testContentionWithRefusals has two processes of each client take turns on one lock, which passes back and forth

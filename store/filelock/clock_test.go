@@ -9,6 +9,7 @@ import (
 
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/retry"
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 )
 
@@ -40,7 +41,7 @@ func TestUptimeKeepsPace(t *testing.T) {
 	const pause, granularity = 200 * time.Millisecond, 20 * time.Millisecond
 	start := time.Now()
 	before := uptime()
-	time.Sleep(pause)
+	retry.Sleep(t.Context(), pause)
 	if got, limit := uptime()-before, time.Since(start); got < pause-granularity || got > limit+granularity {
 		t.Errorf("the uptime has grown by %v, want between %v and %v", got, pause, limit)
 	}

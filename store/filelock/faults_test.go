@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/retry"
 	"github.com/holdfast-go/holdfast/internal/callinfo"
 	"github.com/holdfast-go/holdfast/internal/fixtures/proctest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
@@ -62,7 +63,7 @@ func TestRandomKillsAndPauses(t *testing.T) {
 		workers[i] = startWorker(t, dir, random.Uint64())
 	}
 	for range faults {
-		time.Sleep(time.Duration(random.N(100)) * time.Millisecond)
+		retry.Sleep(t.Context(), time.Duration(random.N(100))*time.Millisecond)
 		i := random.N(len(workers))
 		if random.N(2) == 0 {
 			stopWorker(t, workers[i])
@@ -70,7 +71,7 @@ func TestRandomKillsAndPauses(t *testing.T) {
 			continue
 		}
 		storetest.Must(t, proctest.Pause(workers[i].Process))
-		time.Sleep(time.Duration(random.Int64N(int64(3 * workerTTL / 2))))
+		retry.Sleep(t.Context(), time.Duration(random.Int64N(int64(3*workerTTL/2))))
 		storetest.Must(t, proctest.Resume(workers[i].Process))
 	}
 	for _, worker := range workers {
@@ -159,7 +160,7 @@ func claimOnce(s driver.Store, random *rand.Rand, claims *os.File) error {
 		killedEnd = deadline
 	}
 	fmt.Fprintln(claims, name, r.Limit, h.Token, int64(start), int64(killedEnd))
-	time.Sleep(work)
+	retry.Sleep(context.Background(), work)
 	_, err = fmt.Fprintln(claims, name, r.Limit, h.Token, int64(start), int64(min(uptime(), deadline)))
 	return err
 }

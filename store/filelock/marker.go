@@ -16,7 +16,8 @@ import (
 
 func markerPath(lockPath string) string { return strings.TrimSuffix(lockPath, suffix) + ".lock" }
 
-// excludeEarlierVersion makes sure that a lock has its marker. It returns ErrHeld while an earlier version has the lock.
+// excludeEarlierVersion makes sure that a lock has its marker. It returns ErrHeld while an earlier version has the
+// lock.
 func excludeEarlierVersion(lockPath string) error {
 	path := markerPath(lockPath)
 	for {

@@ -14,7 +14,7 @@ import (
 // inheritedOwners returns the user and the group to give to new files in dir, or -1 for either. Files that root leaves
 // in a user's directory, as after "sudo holdfast break", would otherwise shut that user out.
 func inheritedOwners(dir fs.FileInfo) (uid, gid int) {
-	stat := dir.Sys().(*syscall.Stat_t)
+	stat, _ := dir.Sys().(*syscall.Stat_t)
 	uid, gid = -1, -1
 	if os.Geteuid() == 0 && stat.Uid != 0 {
 		uid = int(stat.Uid)

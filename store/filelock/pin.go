@@ -7,7 +7,8 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 )
 
-// A pin is the State of a hold that was not acquired as a detached one. It has the open file that locks the hold's byte.
+// A pin is the State of a hold that was not acquired as a detached one. It has the open file that locks the hold's
+// pinRange.
 type pin struct {
 	mu        sync.Mutex
 	file      *file // nil once the hold is released or detached

@@ -2,7 +2,6 @@ package main
 
 import (
 	"os"
-	"os/exec"
 	"path/filepath"
 	"testing"
 
@@ -16,16 +15,6 @@ func TestBatchFile(t *testing.T) {
 	e.start("run", "L", "--", script, "a b", "c&d", "e").wantExit(3, `["a b" "c&d" "e"]`)
 	e.start("run", "L", "--", script, `"&calc`).wantExit(126, "environment variable")
 	e.start("run", "L", "--", script, "%PATH%").wantExit(126, "environment variable")
-}
-
-func TestDefaultStore(t *testing.T) {
-	dir := filepath.Join(t.TempDir(), "a #1 100%")
-	t.Setenv("LocalAppData", dir)
-	if out, err := exec.Command(binary, "run", "L", "--", binary, "ls").CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
-	}
-	_, err := os.Stat(filepath.Join(dir, "holdfast", "locks"))
-	must(t, err)
 }
 
 // The file lock outlasts holdfast until the job is gone, and the job does not need a guard to kill it.

@@ -150,15 +150,15 @@ func TestEarlierVersionIsExcluded(t *testing.T) {
 	r.Wait = true
 	h := mustAcquire(t, s, r)
 	storetest.Must(t, s.Close())
-	if old, err = openFile(path, &s.permissions); err == nil {
-		_ = old.Close()
+	if f, err := openFile(path, &s.permissions); err == nil {
+		_ = f.Close()
 		t.Fatal("the earlier version can open the file of a detached hold")
 	}
 
 	storetest.Must(t, errors.Join(s.Release(t.Context(), h, 0), s.Close()))
-	old, err = openFile(path, &s.permissions)
+	f, err := openFile(path, &s.permissions)
 	storetest.Must(t, err)
-	storetest.Must(t, old.Close())
+	storetest.Must(t, f.Close())
 }
 
 // Once its client has closed, a handle may be in use elsewhere.
@@ -190,8 +190,10 @@ func TestMinimumHoldTimeCanExceedTheLongestTTL(t *testing.T) {
 
 // A release wakes all readers at once, and each then changes the file.
 func TestCrowdOfReadersInOneProcess(t *testing.T) {
-	tier.Slow(t)
-	const readers = 1000
+	readers := 200
+	if tier.IsLong() {
+		readers = 1000
+	}
 	s := openStore(t, t.TempDir())
 	writer := mustAcquire(t, s, request(driver.ExclusiveLimit))
 	var failures atomic.Int32

@@ -58,3 +58,14 @@ func TestJobsSaysWhoBrokeARun(t *testing.T) {
 		}
 	})
 }
+
+func TestBrokenLockOfPeriodIsNoOutage(t *testing.T) {
+	e := newFileEnv(t)
+	hung := e.start("cron", "--one-host", "--ttl", "6s", "--once-per=day", "report", "--", "sh", "-c", "echo up; sleep 60")
+	hung.waitForOutput("up")
+	var period struct{ Name string }
+	must(t, json.Unmarshal([]byte(e.start("ls", "--json", "once/").wantExit(0)), &period))
+	e.breakHolder("", period.Name, "stuck")
+	hung.wantExit(77, "lost lock report while the command was running: the lock of its period expired or was broken")
+	e.start("show", period.Name).wantExit(0, "last broken by ", ": stuck")
+}

@@ -1,18 +1,27 @@
 package filelock
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
+	"regexp"
 	"strings"
+	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
 )
 
 // Earlier versions of Holdfast keep a lock in a regular file, NAME.lock, and know only holders whose process is alive.
-// So while a lock's queue has entries, NAME.lock is a marker that those versions fail to open: a symbolic link, or a
+// So for as long as a lock has a file, NAME.lock is a marker that those versions fail to open: a symbolic link, or a
 // directory on Windows. The marker is created and removed only under the mutex of the lock's file.
+
+// earlierRecord matches the start of an earlier version's file: a holder's token, limit, owner and label.
+var earlierRecord = regexp.MustCompile(`^\d+\t-?\d+\t[^\t]*\t([^\t]*)\t`)
+
+// earlierWriteTime is how long an earlier version may take to write to a file that it has created.
+const earlierWriteTime = time.Second
 
 func markerPath(lockPath string) string { return strings.TrimSuffix(lockPath, suffix) + ".lock" }
 
@@ -30,28 +39,40 @@ func excludeEarlierVersion(lockPath string) error {
 		case err != nil || !info.Mode().IsRegular():
 			return err
 		default:
-			if err := removeEarlierFile(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
-				return explainEarlierFile(path, err)
+			if err := clearEarlierFile(path, info); err != nil {
+				return err
 			}
 		}
 	}
 }
 
-func explainEarlierFile(path string, err error) error {
-	if !errors.Is(err, errInUse) {
-		return fmt.Errorf("an earlier version of Holdfast has left a file; remove it once that version has stopped: %w", err)
+// clearEarlierFile removes a file that an earlier version no longer uses. Other programs have files named NAME.lock
+// too, and it leaves those alone.
+func clearEarlierFile(path string, info fs.FileInfo) error {
+	data, readErr := os.ReadFile(path) // on Windows, that fails while the file is locked
+	record := earlierRecord.FindSubmatch(data)
+	holder := "an earlier version of Holdfast"
+	switch {
+	case record != nil:
+		holder = fmt.Sprintf("%s (%s)", record[1], holder)
+	case readErr != nil: // removeEarlierFile finds out why
+	case len(bytes.Trim(data, "\x00")) == 0 && time.Since(info.ModTime()) < earlierWriteTime:
+		return driver.HeldError(holder)
+	default:
+		return fmt.Errorf("%w: %s; move it, or use a directory that only Holdfast uses", errForeign, path)
 	}
-	// The file begins with a holder's token, limit, owner, label and name.
-	data, _ := os.ReadFile(path)
-	if fields := strings.SplitN(string(data), "\t", 5); len(fields) == 5 {
-		return driver.HeldError(fields[3] + " (an earlier version of Holdfast)")
+	err := removeEarlierFile(path)
+	switch {
+	case err == nil, errors.Is(err, fs.ErrNotExist):
+		return nil
+	case errors.Is(err, errInUse):
+		return driver.HeldError(holder)
 	}
-	return driver.HeldError("an earlier version of Holdfast")
+	return fmt.Errorf("an earlier version of Holdfast has left a file; remove it once that version has stopped: %w", err)
 }
 
 func removeMarker(lockPath string) {
-	path := markerPath(lockPath)
-	if info, err := os.Lstat(path); err == nil && !info.Mode().IsRegular() {
+	if path := markerPath(lockPath); isMarker(path, lockPath) {
 		_ = os.Remove(path)
 	}
 }

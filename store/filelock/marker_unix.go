@@ -10,6 +10,11 @@ import (
 
 func createMarker(path, lockPath string) error { return os.Symlink(filepath.Base(lockPath), path) }
 
+func isMarker(path, lockPath string) bool {
+	target, _ := os.Readlink(path)
+	return target == filepath.Base(lockPath)
+}
+
 // removeEarlierFile removes the file of an earlier version in the way that version does, or returns errInUse.
 func removeEarlierFile(path string) error {
 	f, err := openFile(path, nil)

@@ -68,7 +68,7 @@ func (s *store) discard(files ...*file) {
 		}
 	}
 	if rand.N(leftoversPerSweep) < leftovers {
-		paths := s.lockFiles()
+		paths, _ := s.lockFiles() // a later sweep tries again
 		rand.Shuffle(len(paths), func(i, j int) { paths[i], paths[j] = paths[j], paths[i] })
 		s.sweep(paths[:min(len(paths), filesPerSweep)])
 	}
@@ -83,14 +83,14 @@ func (s *store) sweep(paths []string) {
 	}
 }
 
-func (s *store) lockFiles() (paths []string) {
-	entries, _ := os.ReadDir(s.dir)
+func (s *store) lockFiles() (paths []string, _ error) {
+	entries, err := os.ReadDir(s.dir)
 	for _, entry := range entries {
 		if entry.Type().IsRegular() && strings.HasSuffix(entry.Name(), suffix) {
 			paths = append(paths, filepath.Join(s.dir, entry.Name()))
 		}
 	}
-	return paths
+	return paths, err
 }
 
 var errInUse = errors.New("the lock file is in use")

@@ -17,7 +17,11 @@ func (s *store) List(ctx context.Context, prefix string, exact bool) iter.Seq2[d
 	return func(yield func(driver.LockInfo, error) bool) {
 		paths := []string{s.path(prefix)}
 		if !exact {
-			paths = s.lockFiles()
+			var err error
+			if paths, err = s.lockFiles(); err != nil {
+				yield(driver.LockInfo{}, err)
+				return
+			}
 		}
 		for _, path := range paths {
 			if err := ctx.Err(); err != nil {

@@ -39,3 +39,30 @@ func TestSecondUserWaitsForPermissionsOfNewFile(t *testing.T) {
 		s.Release(t.Context(), h, 0)
 	})
 }
+
+func TestListFailsInDirectoryThatItCannotRead(t *testing.T) {
+	s := openStore(t, t.TempDir())
+	mustAcquire(t, s, request(driver.ExclusiveLimit))
+	storetest.Must(t, os.Chmod(s.dir, 0o300))
+	defer os.Chmod(s.dir, 0o700)
+
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	syscall.Setfsuid(65534)
+	defer syscall.Setfsuid(os.Geteuid())
+	var last error
+	for _, err := range s.List(t.Context(), "", false) {
+		last = err
+	}
+	storetest.WantError(t, "List", last, fs.ErrPermission)
+}
+
+func TestOtherProgramsLockDirectoryIsKept(t *testing.T) {
+	s := openStore(t, t.TempDir())
+	path := markerPath(s.path("job"))
+	storetest.Must(t, os.Mkdir(path, 0o700))
+	h := mustAcquire(t, s, request(driver.ExclusiveLimit))
+	storetest.Must(t, errors.Join(s.Release(t.Context(), h, 0), s.Close()))
+	_, err := os.Stat(path)
+	storetest.Must(t, err)
+}

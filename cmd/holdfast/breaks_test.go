@@ -50,7 +50,7 @@ func TestJobsSaysWhoBrokeARun(t *testing.T) {
 			hung.wantExit(77)
 			e.start(append(cron, "echo", "ran")...).wantExit(0, "ran")
 
-			out := e.start("jobs", name).wantExit(0, "failed (lock lost", "); broken by ", ": stuck at night\n")
+			out := e.start("jobs", name).wantExit(0, "failed (lock lost); broken by ", ": stuck at night\n")
 			if strings.Count(out, "broken") != 1 {
 				e.Errorf("only one run was broken:\n%s", out)
 			}

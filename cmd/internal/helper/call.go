@@ -18,9 +18,13 @@ import (
 	"github.com/holdfast-go/holdfast/internal/callinfo"
 	"github.com/holdfast-go/holdfast/internal/engine"
 	"github.com/holdfast-go/holdfast/internal/oncerun"
+	"github.com/holdfast-go/holdfast/internal/wire"
 	"github.com/holdfast-go/holdfast/jobs"
 	"github.com/holdfast-go/holdfast/once"
 )
+
+// fakePeriodWait replaces [jobs.PeriodWait] in a fake, which has no crashed host whose locks must expire first.
+const fakePeriodWait = time.Second
 
 // errLateGrant is for a lock that was lost, or no longer wanted, before the application's work could begin.
 var errLateGrant = fmt.Errorf("%w: the grant came too late to be used; retry, or raise the TTL", holdfast.ErrRefused)
@@ -59,6 +63,9 @@ const (
 
 // startLocking starts a call that holds one lock or, for "lock_all", one for each name.
 func (c *client) startLocking(r *request) {
+	if c.settings.Fake && r.OncePer != "" && r.Wait == nil {
+		r.Wait = new(wire.WholeMillis(fakePeriodWait))
+	}
 	call := &call{client: c, request: r, queued: make(chan struct{})}
 	ctx := c.session.ctx
 	// A caller that holds locks has priority, also in the steps before the acquire.

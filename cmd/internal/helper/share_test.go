@@ -51,6 +51,17 @@ func TestOnlyClientsWithEqualSettingsShareTheStore(t *testing.T) {
 	})
 }
 
+func TestFakeSoonSkipsADailyJobWhoseLockIsHeld(t *testing.T) {
+	run(t, fields{"fake": true}, func(a *app) {
+		a.succeed(a.call("hold", "report"))
+		start := time.Now()
+		a.fail(a.call("job", "report", fields{"once_per": "day"}), "held", "")
+		if took := time.Since(start); took > time.Second {
+			t.Errorf("the job was skipped after %v", took)
+		}
+	})
+}
+
 func TestFakesShareNothing(t *testing.T) {
 	fake := fields{"fake": true}
 	run(t, fake, func(a *app) {

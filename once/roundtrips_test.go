@@ -128,6 +128,10 @@ func TestHelperDoesNotWaitForTheRelease(t *testing.T) {
 		time.Sleep(2 * roundTrip)
 		f.wantNoLock()
 		f.wantRoundTrips(1, func() { f.want(1, nil, succeed, inHelper) })
+		time.Sleep(2 * roundTrip)
+		f.forget()
+		f.want(2, nil, succeed, inHelper) // a call that made no guess does wait
+		f.wantNoLock()
 	})
 }
 

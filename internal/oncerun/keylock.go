@@ -15,15 +15,15 @@ const unneededLockWait = 100 * time.Millisecond
 //
 //   - If the client's previous call needed its lock, the acquire begins while the key is being looked up. If that guess
 //     is wrong, the call takes one more round trip, to release the lock.
-//   - The helper process answers its application without waiting for the release. Any other program must wait, because
-//     it may exit as soon as the call returns.
+//   - In such a call, the helper process answers its application without waiting for the release. Any other program
+//     must wait, because it may exit as soon as the call returns.
 type keyLock struct {
 	locks *engine.Client
 	state *clientState
 	name  string
 	opts  []engine.AcquireOption
 
-	mayStartEarly, releasesInBackground bool
+	mayStartEarly, inHelper bool
 
 	cancelEarly context.CancelFunc // nil unless the acquire has begun early
 	earlyDone   chan struct{}      // closed once that acquire has set lease and err
@@ -34,11 +34,10 @@ type keyLock struct {
 
 // newKeyLock returns the lock of key, without acquiring it. The settings must be those that opts select.
 func (r *Runner) newKeyLock(key string, opts []engine.AcquireOption, settings *engine.AcquireOptions) *keyLock {
-	cheap := r.Locks.Info().CheapLocks
 	return &keyLock{
 		locks: r.Locks, state: stateOf(r.Locks), name: LockPrefix + key, opts: opts,
-		mayStartEarly:        cheap && settings.HoldAtLeast == 0, // a replay must leave no minimum hold time
-		releasesInBackground: cheap && settings.Remote != nil,
+		mayStartEarly: r.Locks.Info().CheapLocks && settings.HoldAtLeast == 0, // a replay must leave no minimum hold time
+		inHelper:      settings.Remote != nil,
 	}
 }
 
@@ -91,7 +90,7 @@ func (k *keyLock) close() {
 	if k.lease == nil {
 		return
 	}
-	if !k.releasesInBackground {
+	if !k.inHelper || k.cancelEarly == nil {
 		_ = k.lease.Release() // the client keeps trying
 		return
 	}

@@ -291,7 +291,7 @@ func (c *call) once(ctx context.Context, b *backend) (event, error) {
 		Locks: (*engine.Client)(b.locks), Retention: r.Retention.Duration(), AtMostOnce: r.AtMostOnce,
 		PayloadHash: r.PayloadSHA256,
 	}
-	stored, err := runner.Do(ctx, r.Name, work, r.options(c.asRemote)...)
+	stored, err := runner.Do(ctx, r.Name, work, engine.Combine(r.options(c.asRemote)))
 	if err == nil && badResult != nil {
 		return event{}, fmt.Errorf("once %.200q: %w: %w; return valid JSON with fewer than 10,000 levels",
 			r.Name, errBadResult, badResult)

@@ -147,6 +147,25 @@ with locks.lock(name, ttl=3600):
     run(stored, code, first)
 
 
+def test_uwsgi_master_has_no_idle_threads_after_a_call(stored):
+    """uWSGI calls no hook before it forks. test_servers.py has the real server, which crashed only now and then."""
+    first = "import sys, types; uwsgi = sys.modules['uwsgi'] = types.SimpleNamespace(worker_id=lambda: 0)"
+    code = """
+holdfast._helper.MAX_FORK_DELAY = 3600
+def has_threads():
+    return locks._session._link.helper._worker.busy
+with locks.lock(name, ttl=3600):
+    assert has_threads()
+assert not has_threads()
+locks.inspect(name)
+assert not has_threads()
+uwsgi.worker_id = lambda: 1
+holdfast._helper.Helper._end_idle_threads = None  # a worker must not pay for it
+locks.acquire(name).release()
+"""
+    run(stored, code, first)
+
+
 @pytest.mark.parametrize("first", ["", GEVENT])
 def test_fork_does_not_wait_for_threads_that_get_another_call(stored, first):
     if "gevent" in first:

@@ -12,7 +12,7 @@ from ._call import Call, Observer
 from ._errors import ConflictError, SelfDeadlockError
 from ._events import Reporter, redacted
 from ._helper import all_calls
-from ._io import Signal, block, current_task, in_event_loop, in_top_level_code, is_stranded, now, suspend
+from ._io import Signal, current_task, in_event_loop, in_top_level_code, is_stranded, now
 from ._lease import HeldLease
 from ._protocol import Failure, Json, refusal, to_error
 from ._session import Session
@@ -48,7 +48,7 @@ class Acquisition(Observer):
         self._names = names
         default_wait = math.inf if request["op"] in ("lock", "once") else 0
         self._max_wait: float = request.get("wait_ms", default_wait) / 1000
-        self._task = current_task() if session.wait is suspend else None
+        self._task = current_task() if session.is_async else None
         self._own: Sequence[HeldLease] = ()  # the caller's leases on the locks that it asks for
         self._reporters: dict[str, Reporter] = {}
         self._change = Signal()
@@ -117,7 +117,7 @@ class Acquisition(Observer):
         return self.start + self._max_wait - now()
 
     def _check_may_wait(self, name: str) -> None:
-        if self._max_wait and self._session.wait is block and in_event_loop() and not _may_block_loop(name):
+        if self._max_wait and not self._session.is_async and in_event_loop() and not _may_block_loop(name):
             raise RuntimeError(
                 f"waiting for lock {name!r} would block this thread's event loop, and with it any holder there: use "
                 "AsyncClient, another thread, or wait=0"

@@ -434,11 +434,15 @@ def _release_at_exit() -> None:
     notifier().worker.join(end - now())
 
 
-def _before_fork() -> None:
-    # Python warns of a fork while another thread is running.
+def end_idle_threads() -> None:
+    """End the threads of each helper that has no open call. This blocks for up to MAX_FORK_DELAY."""
     if can_wait():
         for helper in _helpers.copy():
             helper._end_idle_threads()
+
+
+def _before_fork() -> None:
+    end_idle_threads()  # Python warns of a fork while another thread is running
     _spawn_mutex.acquire(timeout=MAX_FORK_DELAY)
 
 

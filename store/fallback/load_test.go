@@ -134,3 +134,26 @@ func TestBacklogIsNoOutage(t *testing.T) {
 		crowd.Wait()
 	})
 }
+
+// The store answers everything but one request and the probe, which are stuck behind the other callers' retries.
+func TestRefusalsShowThatStoreIsUp(t *testing.T) {
+	for refusal, wantUnlocked := range map[error]bool{driver.ErrRefused: false, driver.ErrOverloaded: true} {
+		synctest.Test(t, func(t *testing.T) {
+			primary := storetest.BeforeAcquire(memlock.New(), func(ctx context.Context, r *driver.Request) error {
+				switch r.Name {
+				case "refused":
+					return refusal
+				case "stray":
+					return driver.ErrUnavailable
+				}
+				return storetest.Hang(ctx)
+			})
+			s := fallback.New(primary, fallback.None)
+			defer s.Close()
+			time.AfterFunc(100*time.Millisecond, func() { s.Acquire(t.Context(), storetest.Request("refused", time.Minute)) })
+			if _, err := s.Acquire(t.Context(), storetest.Request("stray", time.Minute)); (err == nil) != wantUnlocked {
+				t.Errorf("beside %v, Acquire = %v", refusal, err)
+			}
+		})
+	}
+}

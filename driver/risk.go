@@ -3,6 +3,7 @@ package driver
 import (
 	"fmt"
 	"strings"
+	"time"
 )
 
 // A Risk is a loss that a server's settings allow. It is a value of the URL parameter accept.
@@ -32,4 +33,17 @@ func (i *Info) Refusal() error {
 		return nil
 	}
 	return LostLocks.Refusal(strings.Join(i.Lowered, " "))
+}
+
+// CheckUnrenewed returns an [ErrUnsafe] if a crash of the server would give two holders to a lock that has the given
+// TTL and that nobody renews, unless the user has accepted that. Such a lock outlasts the pause, and its holder does not
+// find out that it was lost.
+func (i *Info) CheckUnrenewed(ttl time.Duration) error {
+	if i.Volatile == "" || i.Grace == 0 || ttl <= i.Grace || i.Accepted.Includes(LostLocks) {
+		return nil
+	}
+	return LostLocks.Refusal(fmt.Sprintf("Nothing renews this lock, and its TTL of %v exceeds the grace period of %v, "+
+		"so a crash of the server would give it two holders. Use a lock that is renewed, or a TTL of up to %[2]v. "+
+		"To keep this TTL, %[3]s; or put grace=%[1]v in the store URL of every client and daemon.",
+		ttl, i.Grace, i.Volatile))
 }

@@ -137,3 +137,14 @@ func TestDriverLearnsGracePeriod(t *testing.T) {
 		equal(t, "warned", strings.Contains(logged.String(), longTTLWarning), !lossless)
 	}
 }
+
+func TestLongLeaseThatNothingRenewsIsRefusedOnVolatileStore(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		volatile := storetest.WithInfo(newGraceStore(), func(i *driver.Info) { i.Volatile = "add a disk" })
+		d := newDaemon(t, volatile, nil)
+		d.post(http.StatusNotImplemented, "/v1/acquire", `{"name":"a","ttl_ms":300000,"unrenewed":true}`)
+		d.post(http.StatusOK, "/v1/acquire", `{"name":"a","ttl_ms":300000}`)
+		lease := d.post(http.StatusOK, "/v1/acquire", `{"name":"b","ttl_ms":9000,"unrenewed":true}`)
+		d.post(http.StatusOK, "/v1/renew", `{"id":%q,"ttl_ms":300000}`, lease.ID) // a renewal is never refused
+	})
+}

@@ -4,6 +4,7 @@ package clients_test
 
 import (
 	"strings"
+	"testing"
 	"time"
 
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
@@ -43,6 +44,26 @@ func bareURLIsSafeOrRefused(s *scenario) {
 		if !strings.Contains(logs, want) {
 			s.Errorf("a waiter was not told %q:\n%s", want, logs)
 		}
+	}
+}
+
+// Java has manual renewal for ShedLock, and PHP's driver renews nothing, like Laravel's and Symfony's locks.
+func TestLongLockThatNothingRenewsNeedsDurableServer(t *testing.T) {
+	t.Parallel()
+	for lang, manual := range map[*language]fields{java: {"manual": true}, php: {}} {
+		s := newScenario(t, lang)
+		d := s.connect()
+		long := fields{"name": s.id, "ttl_ms": 600_000}
+		stock := s.startStockRedis()
+		stock.EndPause()
+		s.use(d, stock.URL())
+		s.expectRemedy(d.call("rejected", "acquire", long, manual), "Nothing renews this lock")
+		d.call(success, "acquire", s.lock, withDefaultTTL, manual)
+		d.call(success, "release")
+
+		s.use(d, s.startStockRedis("--appendonly", "yes", "--appendfsync", "always").URL())
+		d.call(success, "acquire", long, manual, fields{"wait_ms": 20_000})
+		d.call(success, "release")
 	}
 }
 

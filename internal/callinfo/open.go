@@ -23,6 +23,9 @@ type OpenOptions struct {
 	// an empty store.
 	DryRun bool
 
+	// Diagnose asks for warnings that may be false alarms too, because a person reads them, as with holdfast doctor.
+	Diagnose bool
+
 	// AllowUnsafe opens the store even if driver.Info.Refusal applies. The caller must then grant no locks for work.
 	AllowUnsafe bool
 

@@ -26,6 +26,9 @@ type StoreAcquire struct {
 	// OrphanTTL, if not 0, is the longest time for which the queue entry of a wait should outlive its caller.
 	OrphanTTL time.Duration
 
+	// Unrenewed says that nothing will renew the lease in the background; see [driver.Info.CheckUnrenewed].
+	Unrenewed bool
+
 	// KeepOwner leaves all cleanup to the caller, which has chosen the owner ID and may be using it elsewhere.
 	KeepOwner bool
 
@@ -57,6 +60,15 @@ func (a *StoreAcquire) Entry(orphanTTL time.Duration) driver.Request {
 	return r
 }
 
+// CheckUnrenewed returns a [driver.ErrUnsafe] if nothing renews the lease, and the store cannot protect its TTL.
+func (a *StoreAcquire) CheckUnrenewed() error {
+	if !a.Unrenewed {
+		return nil
+	}
+	info := a.Client.store.Info()
+	return info.CheckUnrenewed(a.Request.TTL)
+}
+
 // A ClaimFunc makes a grant ready for use, as [Claim] does. It returns the hold even on failure.
 type ClaimFunc func(grant *driver.Hold) (*driver.Hold, error)
 
@@ -70,6 +82,9 @@ func (a *StoreAcquire) Attempt(ctx context.Context, wait bool, use ClaimFunc) (*
 	}
 	grant, err := a.callStore(ctx, &r)
 	ttlChanged := a.updateDefaultTTL()
+	if err == nil {
+		err = a.CheckUnrenewed() // again, because the call may have opened the store
+	}
 	if err == nil {
 		grant, err = use(grant)
 	}

@@ -92,10 +92,11 @@ func described(info driver.Info) driver.Store {
 
 func TestInfoFollowsWeakestMember(t *testing.T) {
 	durable := driver.Info{Grace: time.Minute, Lossless: true}
+	volatile := driver.Info{Grace: time.Second, Volatile: "add a disk"}
 	for name, c := range map[string]struct{ third, want driver.Info }{
 		"Durable":    {durable, durable},
 		"Consensus":  {driver.Info{Class: driver.ClassConsensus}, durable},
-		"Volatile":   {driver.Info{Grace: time.Second}, driver.Info{Grace: time.Second}},
+		"Volatile":   {volatile, volatile},
 		"Unopened":   {driver.Info{Unopened: true}, driver.Info{Grace: time.Minute}},
 		"Replicated": {driver.Info{AttemptTimeout: time.Hour}, driver.Info{Grace: time.Minute, AttemptTimeout: time.Hour}},
 	} {
@@ -103,6 +104,9 @@ func TestInfoFollowsWeakestMember(t *testing.T) {
 		got := locks.Info()
 		if got.Grace != c.want.Grace || got.Lossless != c.want.Lossless || got.AttemptTimeout != c.want.AttemptTimeout {
 			t.Errorf("%s: Info = %+v, want the Grace, Lossless and AttemptTimeout of %+v", name, got, c.want)
+		}
+		if got.Volatile != c.want.Volatile {
+			t.Errorf("%s: Volatile = %q, want %q", name, got.Volatile, c.want.Volatile)
 		}
 		locks.Close()
 	}

@@ -277,6 +277,8 @@ final class Acquirer
         // An overloaded daemon favors callers that already hold a lock, so that they can finish. Untracked leases count
         // here, because the locks of Laravel and Symfony are untracked.
         $body['within'] = Holdings::innermost($this->holds)?->key;
+        // The daemon then refuses a TTL that would outlast the pause after a crash of its store.
+        $body['unrenewed'] = $options->autoRenew ? null : true;
         $path = '/v1/once/begin';
         if (!isset($body['key'])) {
             $path = '/v1/acquire';

@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -19,6 +20,7 @@ import (
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/drivertest"
+	"github.com/holdfast-go/holdfast/internal/callinfo"
 	"github.com/holdfast-go/holdfast/internal/fixtures/proctest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/certtest"
@@ -66,8 +68,8 @@ func TestDataLoss(t *testing.T) {
 		"eviction": fill,
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := start(t, "-m", "2")
-			a, b := open(t, s.URL()), open(t, s.URL())
+			s := startEvicting(t, "-m", "2")
+			a, b := open(t, s.URL()+"&accept=lost-locks"), open(t, s.URL()+"&accept=lost-locks")
 			old, err := a.Acquire(t.Context(), "job")
 			storetest.Must(t, err)
 			if err = loseData(s); err != nil {
@@ -243,6 +245,7 @@ func TestRotatedPasswordIsDeniedUntilFileIsUpdated(t *testing.T) {
 	_, err := locks.TryAcquire(t.Context(), "job")
 	storetest.WantError(t, "TryAcquire with the old password", err, driver.ErrDenied)
 	storetest.WantError(t, "TryAcquire with the old password", err, driver.ErrUnavailable)
+	storetest.WantRefusedCrowd(t, locks.Store(), driver.ErrDenied)
 
 	time.AfterFunc(100*time.Millisecond, func() { _ = os.WriteFile(password, []byte("new"), 0o600) })
 	storetest.Must(t, locks.Do(t.Context(), "job", func(context.Context) error { return nil }))
@@ -254,20 +257,29 @@ func TestConnectionLimitIsRefusal(t *testing.T) {
 	args := []string{"--threads=1", fmt.Sprint("--conn-limit=", limit)}
 	socket := filepath.Join(t.TempDir(), "socket")
 	start(t, append(args, "-s", socket)...)
+	var crowds sync.WaitGroup
 	for _, server := range []struct{ scheme, network, addr string }{
 		{"memcached", "tcp", start(t, args...).Addr()},
 		{"memcached+unix", "unix", socket},
 	} {
+		url := server.scheme + "://" + server.addr
+		unconnected := callinfo.WithOpenOptions(t.Context(), callinfo.OpenOptions{InspectOnly: true})
+		running, err := memcachelock.OpenStore(unconnected, url+"?grace=0")
+		storetest.Must(t, err)
+		defer running.Close()
 		for range limit {
 			conn, err := net.Dial(server.network, server.addr)
 			storetest.Must(t, err)
 			t.Cleanup(func() { conn.Close() })
 		}
-		url := server.scheme + "://" + server.addr
 		for range 200 { // the server's hang-up races with the client's first request
 			if _, err := memcachelock.OpenStore(t.Context(), url); !errors.Is(err, driver.ErrRefused) {
 				t.Fatalf("OpenStore(%q) = %v, want ErrRefused", url, err)
 			}
 		}
+		for _, store := range []driver.Store{running, onOwnClient(t, server.addr, memcachelock.Grace(0))} {
+			crowds.Go(func() { storetest.WantRefusedCrowd(t, store, driver.ErrRefused) })
+		}
 	}
+	crowds.Wait()
 }

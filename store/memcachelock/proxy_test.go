@@ -71,9 +71,15 @@ func TestProxyThatHidesUptimeIsRefused(t *testing.T) {
 		url, _ := startProxy(t, "stats", reply)
 		_, err := memcachelock.OpenStore(t.Context(), url)
 		storetest.WantErrorText(t, err, driver.ErrUnsafe, "uptime")
-		for _, param := range []string{"?accept=lost-locks", "?grace=0"} {
-			storetest.WantNoPause(t, open(t, url+param).Store())
-		}
+		storetest.WantNoPause(t, open(t, url+"?accept=lost-locks").Store())
+	}
+}
+
+func TestProxyThatHidesOnlySettingsIsUsed(t *testing.T) {
+	t.Parallel()
+	for _, reply := range []string{"ERROR\r\n", "CLIENT_ERROR bad stats command\r\n"} {
+		url, _ := startProxy(t, "stats settings", reply)
+		storetest.WantNoPause(t, open(t, url+"?grace=0").Store())
 	}
 }
 
@@ -90,6 +96,9 @@ func TestErrorReplyIsNoOutage(t *testing.T) {
 			_, err = store.Acquire(t.Context(), storetest.Request("job", time.Minute))
 			if err == nil || driver.IsOutage(err) || driver.IsTemporary(err) != temporary {
 				t.Errorf("after %q to %s, Acquire = %v; want no outage, and temporary: %t", reply, command, err, temporary)
+			}
+			if command == "add" && temporary {
+				storetest.WantRefusedCrowd(t, store, driver.ErrRefused)
 			}
 		}
 	}

@@ -31,7 +31,7 @@ func (m memcached) URL() string { return withParams("memcached://"+m.servers[0].
 func (m memcached) Roles() (leader, follower *sandbox.Host, err error) { return m.servers[0], nil, nil }
 
 func (m memcached) Repair() error {
-	command := func(*sandbox.Host) []string { return []string{"memcached", "--user=root", "--threads=1"} }
+	command := func(*sandbox.Host) []string { return []string{"memcached", "--user=root", "--threads=1", "-M"} }
 	return m.start("memcached", command, func(h *sandbox.Host) error {
 		return expectReply(h.IP+":11211", "version\r\nquit\r\n", "VERSION")
 	})

@@ -6,17 +6,22 @@ import (
 	"fmt"
 	"maps"
 	"net"
+	"regexp"
 	"strings"
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/netcall"
+	"github.com/holdfast-go/holdfast/internal/callinfo"
+	"github.com/holdfast-go/holdfast/internal/lazystore"
 )
 
-// The fields of a serverInfo that say why a command was rejected.
+// The fields that the client adds to a serverInfo.
 const (
-	infoErrorField = "INFO error"
-	waitErrorField = "WAIT error"
+	infoErrorField   = "INFO error"    // why the command was rejected
+	waitErrorField   = "WAIT error"    // the same
+	localAddrField   = "local address" // at which the server sees this client's connection arrive
+	lateFlushesField = "late flushes"  // set if the server was seen to reply before it flushed a write
 )
 
 // serverInfo contains the fields of INFO and, if CONFIG GET is permitted, the settings for fsync. If INFO is not
@@ -33,6 +38,8 @@ func (s *store) examine(ctx context.Context) (serverInfo, error) {
 	defer s.mu.Unlock()
 	s.limits.server = info
 	s.limits.outdated = false
+	s.limits.runCheck = new(lazystore.Value[struct{}])
+	s.limits.direct = s.options.loopback && isSameEndpoint(s.options.address, info[localAddrField])
 	s.limits.waitError = info[waitErrorField]
 	s.limits.recordError = "" // the next script reports it again
 	s.limits.replicated = s.limits.replicated || s.sentinels != nil || parseInt(info["connected_slaves"]) > 0
@@ -87,7 +94,7 @@ func (s *store) describe(ctx context.Context, node Client) (serverInfo, error) {
 	ctx, cancel := netcall.WithRequestTimeout(ctx)
 	defer cancel()
 	replies := s.sendCommands(ctx, node, 0, []string{"INFO"}, []string{"HELLO"},
-		[]string{"CONFIG", "GET", "*appendfsync*"}, []string{"WAIT", "0", "1"})
+		[]string{"CONFIG", "GET", "*appendfsync*"}, []string{"WAIT", "0", "1"}, []string{"CLIENT", "INFO"})
 
 	var info serverInfo
 	switch err := firstError(replies[0]); {
@@ -101,8 +108,17 @@ func (s *store) describe(ctx context.Context, node Client) (serverInfo, error) {
 	}
 	maps.Copy(info, toMap(replies[2]))
 	info[waitErrorField] = waitRejection(replies[3])
+	if match := localAddrPattern.FindStringSubmatch(fmt.Sprint(replies[4])); match != nil {
+		info[localAddrField] = match[1]
+	}
+	if info["aof_enabled"] == "1" && info["appendfsync"] == "" && !callinfo.InspectOnly(ctx) && s.flushesLate(ctx, node) {
+		info[lateFlushesField] = "1"
+	}
 	return info, nil
 }
+
+// localAddrPattern finds the server's end of the connection in the reply to CLIENT INFO.
+var localAddrPattern = regexp.MustCompile(` laddr=(.*?) fd=`)
 
 func parseInfo(reply any) serverInfo {
 	info := serverInfo{}
@@ -186,29 +202,8 @@ func (info serverInfo) check(cluster bool) error {
 	return nil
 }
 
-// isDurable reports whether the server is known to flush every write to disk before it replies.
-func (info serverInfo) isDurable() bool {
-	return info["aof_enabled"] == "1" && info["appendfsync"] == "always" && info["no-appendfsync-on-rewrite"] == "no"
-}
-
 // evicts reports whether the server deletes keys when it is full. Locks have a TTL, so no policy spares them. Some
 // services have a limit, but report only their policy.
 func (info serverInfo) evicts() bool {
 	return info["maxmemory"] != "0" && info["maxmemory_policy"] != "" && info["maxmemory_policy"] != "noeviction"
-}
-
-// lossOfResults returns why a crash is known to lose results, with the remedy, and otherwise "".
-func (info serverInfo) lossOfResults() string {
-	switch {
-	case info == nil, info[infoErrorField] != "":
-		return ""
-	case info["aof_enabled"] != "1":
-		return "A crash of the server loses idempotency results, so that completed work runs again. Start Redis with " +
-			"--appendonly yes --appendfsync always. If it has locks or other data, first set both with CONFIG SET and " +
-			"wait for the rewrite to finish, or it restarts empty."
-	case info["appendfsync"] != "" && !info.isDurable(): // the setting is unknown if CONFIG GET is denied
-		return "A crash of the server's host can lose idempotency results, so that completed work runs again. " +
-			"Set appendfsync always and no-appendfsync-on-rewrite no."
-	}
-	return ""
 }

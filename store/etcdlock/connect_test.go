@@ -127,6 +127,7 @@ func TestWaiterSurvivesCertificateRotation(t *testing.T) {
 		_, err := locks.Inspect(t.Context(), "job")
 		return errors.Is(err, driver.ErrDenied) && errors.Is(err, driver.ErrUnavailable)
 	})
+	storetest.WantRefusedCrowd(t, locks.Store(), driver.ErrDenied)
 	must(t, lease.Release())
 	install(ca)
 	must(t, <-waiter)

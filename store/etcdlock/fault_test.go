@@ -28,6 +28,7 @@ import (
 	"github.com/holdfast-go/holdfast"
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/driver/netcall"
+	"github.com/holdfast-go/holdfast/internal/callinfo"
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/etcdtest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/tier"
@@ -266,7 +267,29 @@ func TestFullDatabaseIsNotAnOutage(t *testing.T) {
 	store := open(t, c.URL(), nil).Store()
 	_, err := store.Acquire(ctx, newRequest("other"))
 	storetest.WantErrorText(t, err, driver.ErrRefused, "--auto-compaction-retention")
+	storetest.WantRefusedCrowd(t, store, driver.ErrRefused)
 	must(t, store.Release(ctx, h, 0))
+}
+
+func TestDiagnosisWarnsUntilFirstCompaction(t *testing.T) {
+	t.Parallel()
+	c, ctx := start(t, 1), t.Context()
+	warnings := func(diagnose bool) []string {
+		store := orPanic(etcdlock.OpenStore(callinfo.WithOpenOptions(ctx, callinfo.OpenOptions{Diagnose: diagnose}), c.URL()))
+		defer store.Close()
+		return store.Info().Warnings
+	}
+	if got := warnings(true); len(got) != 1 || !strings.Contains(got[0], "--auto-compaction-retention") {
+		t.Errorf("the diagnosis of a new cluster has the warnings %q", got)
+	}
+	if got := warnings(false); len(got) > 0 {
+		t.Errorf("an application gets the warnings %q", got)
+	}
+	operator := newClient(t, c)
+	orPanic(operator.Compact(ctx, orPanic(operator.Put(ctx, "key", "value")).Header.Revision))
+	if got := warnings(true); len(got) > 0 {
+		t.Errorf("the diagnosis of a compacted cluster has the warnings %q", got)
+	}
 }
 
 // A stallingConn stops sending for good at its first large write, like a link that large records have saturated.

@@ -23,7 +23,10 @@ func (a *app) schemaCommand() *cobra.Command {
 fencing tokens and transaction locks, and that grant their use to the user in the
 store's URL. For Kubernetes it prints a Role, for S3 an IAM policy, and for MongoDB
 a mongosh script that creates the indexes. The store is not contacted, so the URL
-needs no password. The output is safe to apply repeatedly.`,
+needs no password. The output is safe to apply repeatedly.
+
+On PostgreSQL, schema=NAME in the URL creates the tables in that schema, even if
+the database has a store in another. The locks of two stores are independent.`,
 		Example: `  holdfast schema --store postgres://locker@db/shop | psql shop
   holdfast schema --store mysql://locker@db/shop | mysql shop
   holdfast schema --store mongodb:// > holdfast.js && mongosh shop holdfast.js

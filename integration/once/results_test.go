@@ -39,7 +39,7 @@ func TestResultStoreBehindPooler(t *testing.T) {
 		pooler, err := a.server.(*pgtest.Server).StartPooler()
 		must(t, err)
 		t.Cleanup(pooler.Close)
-		a.exec(t, "CREATE SCHEMA conformance")
+		a.exec(t, "DROP SCHEMA holdfast CASCADE", "CREATE SCHEMA conformance") // a client creates no second store
 		url := strings.Replace(a.url, a.server.Addr(), pooler.Addr(), 1) + "?schema=conformance"
 		oncetest.Run(t, func(t *testing.T) once.ResultStore { return newApp(t, url).Results })
 	}, "PostgreSQL")

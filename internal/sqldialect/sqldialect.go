@@ -81,12 +81,13 @@ var failureKinds = []struct {
 		"55", "1205", // blocked by another transaction, or by the state of a database or table
 		"40", "1020", "1213", // aborted because of another transaction
 		"25", "57", // this session has timed out or was interrupted
-		"08", "XX000", // any other error of a pooler or proxy
+		"1792",                 // this session is read-only
+		"08", "58000", "XX000", // any other error of a pooler or proxy
 	}},
 	{driver.ErrUnavailable, []string{
-		"08000", "08001", "08003", "08006", "08007", "1927", "4031", // connection lost
+		"08001", "08003", "08006", "08007", "1927", "4031", // connection lost
 		"57P01", "57P02", "57P03", "58", "1047", "1053", // starting up, shutting down or failing
-		"25006", "1290", "1792", "1836", "3100", // read-only, or outside its replication group
+		"25006", "1290", "1836", "3100", // read-only, or outside its replication group
 		"1317", "1969", "3024", // statement timed out or was canceled
 		"1036", "1874", // ER_OPEN_AS_READONLY, ER_INNODB_READ_ONLY: the table or all of InnoDB is read-only
 		"1598",         // ER_BINLOG_LOGGING_IMPOSSIBLE: the binary log cannot be written, so the server stops
@@ -99,10 +100,10 @@ var failureKinds = []struct {
 }
 
 // PgBouncer reports all of its own errors as a protocol violation. Pgpool-II, Supavisor and Neon's proxy report many as
-// an internal error, and Pgpool-II some as 08S01. So only the message tells them apart, and one that is not listed here
-// is a refusal.
+// an internal error, and Pgpool-II some as 08S01. PgCat, PgDog, Odyssey and RDS Proxy use 58000 or 08000 even if they
+// turn only one client away. So only the message tells them apart, and one that is not listed here is a refusal.
 var (
-	poolerCodes = []string{"08P01", "08S01", "XX000"}
+	poolerCodes = []string{"08000", "08P01", "08S01", "58000", "XX000"}
 
 	poolerDenial = regexp.MustCompile(`(?i)authentication|password|no such (user|database)|login rejected|` +
 		`SSL (connection is )?required|startup parameter|` +

@@ -3,6 +3,7 @@ package pglock
 import (
 	"context"
 	"strings"
+	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/store/internal/contention"
@@ -49,7 +50,7 @@ func (s *store) sendAcquires(ctx context.Context, holds []*driver.Hold) error {
 	var tokens []int64
 	st := newStatement(into(&tokens), batchAcquireSQL, names, owners, labels, limits, ttls, s.graceArg())
 	st.name = "take"
-	if err := s.runBatch(ctx, st); err != nil {
+	if err := s.runBatch(ctx, st, n); err != nil {
 		return err
 	}
 	for i, token := range tokens {
@@ -74,7 +75,7 @@ func (s *store) sendReleases(ctx context.Context, attempts []*batchRelease) erro
 	released := make([]bool, n)
 	st := newStatement(into(&released), batchReleaseSQL, names, owners, tokens)
 	st.name = "give_back"
-	if err := s.runBatch(ctx, st); err != nil {
+	if err := s.runBatch(ctx, st, n); err != nil {
 		return err
 	}
 	for i, a := range attempts {
@@ -83,11 +84,21 @@ func (s *store) sendReleases(ctx context.Context, attempts []*batchRelease) erro
 	return nil
 }
 
-// runBatch runs a short statement that the gate has admitted. If the server rejects a value, such as a name that its
-// encoding lacks, the statement has no results, so that only the full one of that call reports it.
-func (s *store) runBatch(ctx context.Context, st *statement) error {
+// probeSQL commits a write, so that it is answered only by a server that could also answer a grant.
+const probeSQL = "SELECT holdfast_flush() " +
+	"WHERE set_config('holdfast.flush', current_setting('synchronous_commit'), true) <> ''"
+
+// runBatch runs a short statement that the gate has admitted for the given number of calls. The server may reject a
+// value, such as a name that its encoding lacks, or deny only the short function. The statement then has no results, so
+// that each call finds out with its full statement.
+func (s *store) runBatch(ctx context.Context, st *statement, calls int) error {
+	if calls > 1 {
+		// If only this statement's server process is stuck, the gate must see another request succeed.
+		probe := func() { _ = s.query(ctx, newStatement(into(nil), probeSQL)) }
+		defer time.AfterFunc(driver.RequestTimeout/3, probe).Stop()
+	}
 	err := s.run(ctx, s.otherShare, driver.RequestTimeout, st)
-	if strings.HasPrefix(sqlState(err), dataExceptionClass) {
+	if code := sqlState(err); strings.HasPrefix(code, dataExceptionClass) || code == insufficientPrivilege {
 		return nil
 	}
 	return err

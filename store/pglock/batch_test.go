@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -158,4 +159,31 @@ func TestStaleReleaseInBatchSparesLaterGrantToItsOwner(t *testing.T) {
 	second := storetest.Acquire(t, store, r)
 	storetest.WantError(t, "the repeated Release", store.Release(t.Context(), first, 0), driver.ErrLost)
 	must(t, store.Release(t.Context(), second, 0))
+}
+
+// A batch of one stopped server process must not send all of its calls to a fallback.
+func TestStuckBatchIsNoOutage(t *testing.T) {
+	t.Parallel()
+	s := startServer(t)
+	store := openStore(t, s.URL())
+	var pid int
+	const query = "SELECT pid FROM pg_stat_activity WHERE application_name = 'holdfast'"
+	must(t, connect(t, s.URL()).QueryRow(t.Context(), query).Scan(&pid))
+	must(t, syscall.Kill(pid, syscall.SIGSTOP))
+	defer syscall.Kill(pid, syscall.SIGCONT)
+
+	// No other call shows that the server is up.
+	storetest.WantError(t, "the batch", pglock.AcquireTogether(t.Context(), store, newRequest("a"), newRequest("b")),
+		driver.ErrRefused)
+}
+
+func TestBatchThatCannotCommitIsOutage(t *testing.T) {
+	t.Parallel()
+	s, standby := startReplicated(t)
+	store := openStore(t, s.URL())
+	acquire(t, store, "other")
+	defer standby.PauseRequests()()
+	if err := pglock.AcquireTogether(t.Context(), store, newRequest("a"), newRequest("b")); !driver.IsOutage(err) {
+		t.Errorf("the batch = %v, want an outage", err)
+	}
 }

@@ -38,7 +38,7 @@ func TestClientAndScriptChooseTheSameSchema(t *testing.T) {
 		"OnlyResultsInBoth":      {in("public", results) + in("holdfast", results), "", "holdfast"},
 		"OwnBesideResults":       {in("public", results) + in("holdfast", locks), "", "holdfast"},
 		"OwnWithPathToPublic":    {in("holdfast", locks), "public", "holdfast"},
-		"OwnWithPathElsewhere":   {in("holdfast", locks) + "CREATE SCHEMA other", "other", "other"},
+		"OwnWithPathElsewhere":   {in("holdfast", locks) + "CREATE SCHEMA other", "other", ""},
 		"OwnBeforeAnother":       {in("holdfast", locks) + in("other", locks), "", "holdfast"},
 		"PublicBeforeOwn":        {in("public", locks) + in("holdfast", locks), "", "public"},
 		"OwnBeforePublic":        {in("holdfast", locks) + in("public", locks), "", ""},
@@ -92,18 +92,4 @@ func TestUserWhoCannotCreateSchemaIsToldHow(t *testing.T) {
 	execute(t, s.URL()+defaultPath, "DROP SCHEMA holdfast CASCADE", script)
 	wantFullClass(t, url)
 	wantResult(t, openRunner(t, url), "key", "receipt", "receipt")
-}
-
-func TestResultsOfApplicationStayApartFromNewStore(t *testing.T) {
-	t.Parallel()
-	s := startServer(t)
-	own := openRunner(t, s.URL())
-	wantResult(t, own, "key", "own", "own")
-	appResults, err := once.NewSQLStore(t.Context(), openDB(t, s.URL()))
-	must(t, err)
-	wantResult(t, &once.Runner{Locks: own.Locks, Results: appResults}, "key", "application", "application")
-
-	wantResult(t, openRunner(t, s.URL()), "key", "again", "own")
-	wantWarning(t, openStore(t, s.URL()), "NewSQLStore")
-	wantFullClass(t, s.URL()+"?schema=holdfast")
 }

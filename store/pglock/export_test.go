@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/gate"
 )
 
 // Enqueue sends the first request of Acquire, and reports whether it was granted. Unlike a call of Acquire that is cut
@@ -62,4 +63,14 @@ func Schema() string { return lockSchema() }
 func ForceBatches(opened driver.Store) {
 	s := opened.(*store)
 	s.contention.Forced, s.acquireBatcher.Forced, s.releaseBatcher.Forced = true, true, true
+}
+
+// AcquireTogether sends the requests in one batch, and returns the error that each of its calls would get.
+func AcquireTogether(ctx context.Context, opened driver.Store, a, b *driver.Request) error {
+	s := opened.(*store)
+	batcher := gate.NewBatcher(s.gate, func(ctx context.Context, batches [][]*driver.Hold) error {
+		return s.sendAcquires(ctx, batches[0])
+	})
+	batcher.Forced = true
+	return batcher.Do(ctx, []*driver.Hold{{Request: *a}, {Request: *b}})
 }

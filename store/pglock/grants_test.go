@@ -33,8 +33,10 @@ func TestSupabaseRolesGetNoPrivileges(t *testing.T) {
 	owner := urlFor("owner", s.Addr()) // as on Supabase, not a superuser
 	execute(t, s.URL(), "CREATE ROLE owner LOGIN", "CREATE ROLE service_role", "CREATE ROLE anon LOGIN")
 	roles := []string{"anon"}
-	newSchema := func(name string) {
-		execute(t, s.URL(), "CREATE SCHEMA "+name+" AUTHORIZATION owner")
+	previous := "none"
+	newSchema := func(name string) { // which replaces the previous one, because a client creates no second store
+		execute(t, s.URL(), "DROP SCHEMA IF EXISTS "+previous+" CASCADE", "CREATE SCHEMA "+name+" AUTHORIZATION owner")
+		previous = name
 		grantees := strings.Join(roles, ", ") + ", service_role"
 		execute(t, owner,
 			"ALTER DEFAULT PRIVILEGES IN SCHEMA "+name+" GRANT ALL ON TABLES TO "+grantees,
@@ -69,6 +71,14 @@ func TestSupabaseRolesGetNoPrivileges(t *testing.T) {
 	wantResult(t, openRunner(t, owner+"?schema=client"), "key", "receipt", "receipt")
 	wantPrivate("client", ofClient...)
 
+	// The grants on existing tables may be deliberate, so they outlast an upgrade by a client or by the script.
+	execute(t, owner, "GRANT SELECT ON ALL TABLES IN SCHEMA client TO anon",
+		"GRANT USAGE ON client.holdfast_tokens TO anon")
+	installOtherRevision(t, owner+"?search_path=client", "")
+	openRunner(t, owner+"?schema=client")
+	applyScript(owner+"?schema=client", owner)
+	wantPrivileges(t, s.URL(), "client", "anon", append(ofClient, "orders")...)
+
 	newSchema("script")
 	applyScript(owner+"?schema=script", owner)
 	wantPrivate("script", ofScript...)
@@ -83,19 +93,11 @@ func TestSupabaseRolesGetNoPrivileges(t *testing.T) {
 	execute(t, owner+"?search_path=migration", fence.PostgresSchema)
 	wantPrivate("migration", "holdfast_fence", "holdfast_once")
 
-	// The grants on existing tables may be deliberate, so they outlast an upgrade by a client or by the script.
-	execute(t, owner, "GRANT SELECT ON ALL TABLES IN SCHEMA client TO anon",
-		"GRANT USAGE ON client.holdfast_tokens TO anon")
-	installOtherRevision(t, owner+"?search_path=client", "")
-	openRunner(t, owner+"?schema=client")
-	applyScript(owner+"?schema=client", owner)
-	wantPrivileges(t, s.URL(), "client", "anon", append(ofClient, "orders")...)
-
 	// Elsewhere, a role with one of those names may be Holdfast's own user.
 	anon := urlFor("anon", s.Addr())
 	newSchema("granted")
 	applyScript(anon+"?schema=granted", owner)
 	wantResult(t, openRunner(t, anon+"?schema=granted"), "key", "receipt", "receipt")
-	execute(t, s.URL(), "CREATE SCHEMA owned AUTHORIZATION anon")
+	execute(t, s.URL(), "DROP SCHEMA granted CASCADE", "CREATE SCHEMA owned AUTHORIZATION anon")
 	wantResult(t, openRunner(t, anon+"?schema=owned"), "key", "receipt", "receipt")
 }

@@ -25,7 +25,7 @@ import (
 
 const simpleProtocol = "?default_query_exec_mode=simple_protocol" // which any pooler supports
 
-func openRunner(t *testing.T, url string) *once.Runner {
+func openRunner(t testing.TB, url string) *once.Runner {
 	t.Helper()
 	locks, err := pglock.Open(t.Context(), url, nil)
 	must(t, err)
@@ -71,7 +71,9 @@ func TestResultsInSchemaBehindPooler(t *testing.T) {
 		quoted := pgx.Identifier{schema}.Sanitize()
 		execute(t, s.URL(), "CREATE SCHEMA "+quoted)
 		query := "?schema=" + neturl.PathEscape(schema)
-		pooled := openRunner(t, pooler+query) // creates the tables
+		createStore(t, s, s.URL()+query)
+		execute(t, s.URL(), "DROP TABLE "+quoted+".holdfast_once")
+		pooled := openRunner(t, pooler+query) // creates that table again
 		direct := openRunner(t, s.URL()+query)
 		wantResult(t, pooled, "key", schema, schema)
 		wantResult(t, direct, "key", "again", schema)
@@ -98,6 +100,7 @@ func TestResultsInSchemaBehindPooler(t *testing.T) {
 	awaitSQL(t, s.URL(), "count(*) = 1 FROM public.holdfast_once")
 
 	execute(t, s.URL(), "CREATE SCHEMA conformance")
+	createStore(t, s, s.URL()+"?schema=conformance")
 	oncetest.Run(t, func(t *testing.T) once.ResultStore {
 		results := openRunner(t, pooler+"?schema=conformance").Results
 		// With the simple protocol, pgx encodes a value in hexadecimal and copies it several times. Under the race

@@ -11,6 +11,7 @@ import (
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
+	"github.com/holdfast-go/holdfast/internal/sqldialect"
 	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/store/mysqllock"
 )
@@ -60,6 +61,11 @@ func TestOnlyKnownRepliesAreOutages(t *testing.T) {
 					return err
 				})
 			}
+			if !outage {
+				for _, store := range running {
+					wantRefusedCrowdIfLong(t, store, driver.ErrUnavailable)
+				}
+			}
 			check("Load", func() error {
 				_, err := results.Load(t.Context(), "key")
 				return err
@@ -89,5 +95,62 @@ func TestOnlyKnownRepliesAreOutages(t *testing.T) {
 			s.exec(t, "UPDATE mysql.user SET plugin = 'absent' WHERE user = 'locker'", "FLUSH PRIVILEGES")
 			want("Error 1524", false)
 		}
+	})
+}
+
+func TestRejectionsAreNoOutage(t *testing.T) {
+	forEachFlavor(t, func(t *testing.T, f flavor) {
+		s := f.start(t)
+		for i, tt := range []struct {
+			change string
+			want   error
+		}{
+			{"ALTER USER NAME IDENTIFIED BY 'new'", driver.ErrDenied},
+			{"ALTER USER NAME ACCOUNT LOCK", driver.ErrDenied},
+			{"REVOKE ALL ON test.* FROM NAME", driver.ErrDenied},
+			{"ALTER USER NAME WITH MAX_USER_CONNECTIONS 1", driver.ErrRefused},
+			{"SET GLOBAL init_connect = 'SET SESSION TRANSACTION READ ONLY'", sqldialect.ErrReadOnlySession},
+		} {
+			t.Run(tt.change, func(t *testing.T) {
+				user := fmt.Sprint("user", i)
+				// The server counts only the connections that were opened under a limit.
+				s.exec(t, "CREATE USER "+user+" WITH MAX_USER_CONNECTIONS 100", "GRANT ALL ON test.* TO "+user)
+				var survivor int
+				row := connect(t, user+"@tcp("+s.Addr()+")/test").QueryRowContext(t.Context(), "SELECT CONNECTION_ID()")
+				must(t, row.Scan(&survivor))
+				stores := map[string]driver.Store{}
+				for _, mode := range modes {
+					stores[mode] = open(t, "mysql://"+user+"@"+s.Addr()+"/test?mode="+mode)
+				}
+				s.exec(t, strings.ReplaceAll(tt.change, "NAME", user))
+				s.disconnect(t, fmt.Sprintf("user = '%s' AND id <> %d", user, survivor))
+				for mode, store := range stores {
+					if mode == "session" && errors.Is(tt.want, sqldialect.ErrReadOnlySession) {
+						continue // its locks write nothing
+					}
+					// An earlier error may be that of a closed connection.
+					waitFor(t, fmt.Sprintf("%q in mode %s", tt.want, mode), func() bool {
+						h, err := store.Acquire(t.Context(), request(driver.NewOwner()))
+						if err == nil {
+							t.Cleanup(func() { _ = store.Release(t.Context(), h, 0) })
+						}
+						return errors.Is(err, tt.want)
+					})
+					wantRefusedCrowdIfLong(t, store, tt.want)
+				}
+			})
+		}
+	})
+}
+
+// disconnect ends the connections that meet a condition.
+func (s *server) disconnect(t *testing.T, condition string) {
+	t.Helper()
+	query := "SELECT COALESCE(MIN(id), 0) FROM information_schema.processlist WHERE " + condition
+	waitFor(t, "the connections to end", func() bool {
+		var id int
+		must(t, s.admin.QueryRowContext(t.Context(), query).Scan(&id))
+		_, _ = s.admin.ExecContext(t.Context(), fmt.Sprint("KILL ", id)) // it may have ended meanwhile
+		return id == 0
 	})
 }

@@ -17,6 +17,7 @@ func wantMissing(t *testing.T, store driver.Store) {
 	t.Helper()
 	_, err := store.Acquire(t.Context(), request(t.Name()))
 	storetest.WantErrorText(t, err, driver.ErrRefused, "holdfast schema")
+	wantRefusedCrowdIfLong(t, store, driver.ErrRefused)
 }
 
 // Only a client that opens the store creates a table.

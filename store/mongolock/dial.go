@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"regexp"
+	"strings"
 	"sync/atomic"
 
 	"go.mongodb.org/mongo-driver/v2/mongo"
@@ -45,6 +46,23 @@ func (d *dialer) observeTLS(config *tls.Config) *tls.Config {
 
 // hangUp is the pattern of the error for a server that has closed a connection instead of answering.
 const hangUp = `incomplete read of message header: [^}]*(closed|reset|EOF)`
+
+// hungUpOnNewConnection matches the error of a request whose new connection was closed at any point of its handshake.
+var hungUpOnNewConnection = regexp.MustCompile(`during connection handshake.*(EOF|reset|broken pipe|forcibly closed)`)
+
+// explainHangUp turns an outage into a refusal if a server has closed a new connection, as MongoDB does at its limit of
+// connections. The driver opens one only while its older connection for monitoring works. If the server is down, that
+// connection ends too, and requests fail in the search for a server instead.
+func explainHangUp(err error) error {
+	if !driver.IsOutage(err) {
+		return err
+	}
+	if text := err.Error(); strings.Contains(text, "server selection error") || !hungUpOnNewConnection.MatchString(text) {
+		return err
+	}
+	return fmt.Errorf("%w: the server has closed a new connection (raise its maxIncomingConnections, lower "+
+		"maxPoolSize in the store's URL, or let the clients share a daemon): %w", driver.ErrRefused, err)
+}
 
 var (
 	hungUpInSearch    = regexp.MustCompile(`server selection error.*` + hangUp)

@@ -250,3 +250,11 @@ func openStore(t testing.TB, url string) driver.Store {
 func request(name string) *driver.Request {
 	return &driver.Request{Name: name, Owner: driver.NewOwner(), Label: "test", Limit: 1, TTL: time.Hour}
 }
+
+// wantRefusedCrowdIfLong repeats a refusal in a crowd, in a long run only: the callers retry for about 15 seconds.
+func wantRefusedCrowdIfLong(t *testing.T, s driver.Store, want error) {
+	t.Helper()
+	if tier.IsLong() {
+		storetest.WantRefusedCrowd(t, s, want)
+	}
+}

@@ -14,14 +14,14 @@ import (
 func TestReadOnlySettingLeftOnPooledConnection(t *testing.T) {
 	t.Parallel()
 	s := startServer(t)
-	pooler, err := s.StartPooler("default_pool_size = 1")
-	must(t, err)
-	t.Cleanup(pooler.Close)
+	pooler := startPooler(t, s, "default_pool_size = 1")
 	leak := func() { execute(t, pooler.URL()+simpleProtocol, "SET default_transaction_read_only = on") }
 
 	leak()
 	runner := openRunner(t, pooler.URL())
 	store := runner.Locks.Store()
+	appResults, err := once.NewSQLStore(t.Context(), openDB(t, pooler.URL()+simpleProtocol))
+	must(t, err)
 	leak()
 	h := acquire(t, store, "job")
 	leak()
@@ -29,11 +29,9 @@ func TestReadOnlySettingLeftOnPooledConnection(t *testing.T) {
 	leak()
 	wantKind(t, "CompareAndSwap", writeResult(t.Context(), runner.Results), driver.ErrRefused)
 	leak()
-	wantResult(t, runner, "key", "receipt", "receipt")
-	appResults, err := once.NewSQLStore(t.Context(), openDB(t, pooler.URL()+simpleProtocol))
-	must(t, err)
-	leak()
 	wantKind(t, "the application's CompareAndSwap", writeResult(t.Context(), appResults), driver.ErrRefused)
+	leak()
+	wantResult(t, runner, "key", "receipt", "receipt")
 
 	// The server's own setting is how an old primary is fenced.
 	makeReadOnly(t, s)

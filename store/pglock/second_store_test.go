@@ -120,9 +120,7 @@ func TestClientsThatStartTogetherCreateOneStore(t *testing.T) {
 func TestSearchPathLeftOnPooledConnectionIsIgnored(t *testing.T) {
 	t.Parallel()
 	s := startServer(t)
-	pooler, err := s.StartPooler("default_pool_size = 1")
-	must(t, err)
-	t.Cleanup(pooler.Close)
+	pooler := startPooler(t, s, "default_pool_size = 1")
 	execute(t, s.URL(), emptyDatabase)
 	execute(t, pooler.URL()+simpleProtocol, "SET search_path TO tenant")
 
@@ -131,7 +129,7 @@ func TestSearchPathLeftOnPooledConnectionIsIgnored(t *testing.T) {
 	wantResult(t, runner, "key", "first", "first")
 	wantHeld(t, openStore(t, s.URL()+"?schema=holdfast"), "job")
 	wantHeld(t, openStore(t, pooler.URL()), "job")
-	_, err = once.NewSQLStore(t.Context(), openDB(t, pooler.URL()+simpleProtocol))
+	_, err := once.NewSQLStore(t.Context(), openDB(t, pooler.URL()+simpleProtocol))
 	storetest.WantErrorText(t, err, driver.ErrInvalid, "second store")
 	wantOneStore(t, s)
 

@@ -133,11 +133,11 @@ func TestUserNeedsSlotOrGrantToWaitForStandby(t *testing.T) {
 	wantWait(t, monitor.Results, true)
 	resume()
 
-	// A standby that delays its replay still flushes the WAL at once, and replays all of it when it is promoted.
 	execute(t, primary.URL(), "SELECT pg_create_physical_replication_slot('standby')")
-	configure(t, standby, "recovery_min_apply_delay", "1h")
 	configure(t, standby, "primary_slot_name", "standby")
 	awaitStreaming(t, primary, "pid IN (SELECT active_pid FROM pg_replication_slots)")
+	// A standby that delays its replay still flushes the WAL at once, and replays all of it when it is promoted.
+	configure(t, standby, "recovery_min_apply_delay", "1h")
 	wantWait(t, plain.Results, false)
 	resume = relay.PauseResponses()
 	wantWait(t, plain.Results, true)

@@ -88,10 +88,10 @@ func (s *SQL) detectServer(ctx context.Context) error {
 }
 
 func (s *SQL) ensureTable(ctx context.Context) error {
-	if err := s.checkVersion(ctx); err != nil {
-		return err
+	err := s.checkVersion(ctx)
+	if err == nil {
+		_, err = s.Load(ctx, "")
 	}
-	_, err := s.Load(ctx, "")
 	if errors.Is(err, driver.ErrDenied) {
 		return fmt.Errorf("%w (%s)", err, schemaRemedy)
 	}

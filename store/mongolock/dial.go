@@ -48,7 +48,9 @@ func (d *dialer) observeTLS(config *tls.Config) *tls.Config {
 const hangUp = `incomplete read of message header: [^}]*(closed|reset|EOF)`
 
 // hungUpOnNewConnection matches the error of a request whose new connection was closed at any point of its handshake.
-var hungUpOnNewConnection = regexp.MustCompile(`during connection handshake.*(EOF|reset|broken pipe|forcibly closed)`)
+// The driver sometimes reports that as a cancellation, although the handshake does not use the request's context.
+var hungUpOnNewConnection = regexp.MustCompile(
+	`during connection handshake.*(EOF|reset|broken pipe|forcibly closed|context canceled)`)
 
 // explainHangUp turns an outage into a refusal if a server has closed a new connection, as MongoDB does at its limit of
 // connections. The driver opens one only while its older connection for monitoring works. If the server is down, that

@@ -17,7 +17,8 @@ func TestSamplesHaveSafeDefaults(t *testing.T) {
 	for _, extension := range []string{".go", ".env", ".service", ".yaml", ".properties"} {
 		maps.Copy(files, readFiles(t, extension))
 	}
-	delete(files, "CONTRIBUTING.md") // its store is only for Holdfast's own tests
+	delete(files, "CONTRIBUTING.md")        // its store is only for Holdfast's own tests
+	delete(files, "docs/guides/testing.md") // gives the URL of a throwaway server, and says that it is unsafe
 	for name, text := range files {
 		isProgram := strings.HasPrefix(name, "cmd/") || strings.HasPrefix(name, "examples/")
 		isSample := path.Ext(name) == ".md" || strings.HasPrefix(name, "deploy/") || isProgram

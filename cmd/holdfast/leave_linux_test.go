@@ -97,7 +97,7 @@ func TestKilledCommandLeavesNoDescendants(t *testing.T) {
 
 func TestLeftoverMessageNamesOnlyFlagsThatApply(t *testing.T) {
 	e := newFileEnv(t)
-	e.start("run", "L", "--", "sh", "-c", "sleep 600 &").wantExit(0, "--wait-descendants", "--leave-descendants")
+	e.start("run", "L", "--", "sh", "-c", "sleep 600 & false").wantExit(1, "--wait-descendants", "--leave-descendants")
 	output := e.start("elect", "L", "--", "sh", "-c", "sleep 600 &").wantExit(0, "--wait-descendants")
 	if strings.Contains(output, "--leave-descendants") {
 		t.Errorf("elect advises a flag that it lacks: %s", output)

@@ -12,7 +12,7 @@ func TestEnclosingRunDecidesAboutDescendants(t *testing.T) {
 	e := newFileEnv(t)
 	nest := func(outer string) *process {
 		args := strings.Fields(outer + " -- holdfast run --leave-descendants B -- sh -c")
-		return e.start(append(args, startSurvivor("env"))...)
+		return e.start(append(args, startSurvivor("setsid"))...)
 	}
 	nest("run A").wantExit(0, "leftover")
 	if !hasEnded(e.survivor()) {

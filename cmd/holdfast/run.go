@@ -26,7 +26,7 @@ func (o *runOptions) addFlags(cmd *cobra.Command, defaultWait time.Duration, def
 	cmd.Flags().StringVar(&o.onBusy, "on-busy", defaultOnBusy, "`action` if the lock stays held: fail, or skip to exit 0")
 	o.offersLeave = true
 	cmd.Flags().BoolVar(&o.leaveDescendants, "leave-descendants", false,
-		"let background processes run on without the lock, instead of terminating them")
+		"let background processes run on without the lock")
 	cmd.MarkFlagsMutuallyExclusive("wait-descendants", "leave-descendants")
 }
 
@@ -47,8 +47,9 @@ func (a *app) runCommand() *cobra.Command {
 		Long: `Acquire the named locks, run COMMAND, and exit with its status. The locks are
 renewed while it runs and released once it and all of its descendants have
 exited. If a lock is lost, they are terminated and the exit code is 77.
-Descendants that outlive COMMAND are terminated too, unless --wait-descendants
-or --leave-descendants is set.
+If COMMAND exits 0, holdfast waits for its background processes, and then
+terminates any daemons that it has started. If COMMAND fails, all are terminated.
+To change that, set --wait-descendants or --leave-descendants.
 
 COMMAND receives the fencing token in $HOLDFAST_FENCING_TOKEN.`,
 		Example: `  holdfast run deploy -- ./deploy.sh

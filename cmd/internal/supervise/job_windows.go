@@ -115,6 +115,9 @@ func (t *tree) kill() []process {
 	return t.members()
 }
 
+// inSession returns nothing, because Windows does not distinguish a daemon from background work.
+func (*tree) inSession() []process { return nil }
+
 func (t *tree) close() { _ = windows.CloseHandle(t.job) }
 
 // A child is the guard's command. It shares the parent's console, so Ctrl-C reaches it directly.

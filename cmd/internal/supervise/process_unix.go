@@ -177,6 +177,17 @@ func (t *tree) terminate() []process { return signalAll(t.members(), syscall.SIG
 // kill kills the tree's processes and returns them.
 func (t *tree) kill() []process { return signalAll(t.members(), syscall.SIGKILL) }
 
+// inSession returns the tree's live processes that have not detached from the caller's session, as a daemon does.
+func (t *tree) inSession() (found []process) {
+	own, _ := unix.Getsid(0)
+	for _, p := range t.members() {
+		if session, err := unix.Getsid(p.pid); err == nil && session == own && !p.zombie {
+			found = append(found, p)
+		}
+	}
+	return found
+}
+
 func signalAll(all []process, signals ...syscall.Signal) []process {
 	for _, p := range all {
 		for _, s := range signals {

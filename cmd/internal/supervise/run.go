@@ -125,6 +125,9 @@ func (r *Run) Wait() Result {
 		switch event, text, _ := strings.Cut(lines.Text(), " "); event {
 		case "expired":
 			result.Expired = true
+		case "background":
+			result.Waited = true
+			notify(event, text)
 		case "126", "127":
 			status, _ := strconv.Atoi(event)
 			result.Err, exited = &Error{status, text}, true

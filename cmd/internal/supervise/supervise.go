@@ -37,9 +37,10 @@ type Command struct {
 	Deadline       time.Time // the lock's initial deadline, or zero if it has none; see Run.Extend
 	Stdout, Stderr *os.File  // nil selects this process's own
 
-	// Notify, if not nil, is called by Wait with an event and a human-readable message. The events are "leftover"
-	// (descendants outlived the command and are being terminated), "stuck" (some processes cannot be killed) and
-	// "guard" (the guard was killed, so the command is being killed too).
+	// Notify, if not nil, is called by Wait with an event and a human-readable message. The events are "background"
+	// (WaitAfterSuccess is waiting for descendants), "leftover" (descendants outlived the command and are being
+	// terminated), "stuck" (some processes cannot be killed) and "guard" (the guard was killed, so the command is being
+	// killed too).
 	Notify func(event, text string)
 }
 
@@ -57,6 +58,11 @@ const (
 	// LeaveDescendants lets them run on without the lock. They are terminated all the same if the command is killed by a
 	// signal, or exits only after Terminate, the deadline or a forwarded signal. It requires [CanLeaveDescendants].
 	LeaveDescendants
+
+	// WaitAfterSuccess is WaitDescendants if the command exits 0, but only until no descendant is left in this process's
+	// session. It then terminates the rest, which are daemons such as gpg-agent and might never exit. After any other
+	// exit, and on Windows, it is TerminateDescendants.
+	WaitAfterSuccess
 )
 
 // CanLeaveDescendants reports whether this platform supports [LeaveDescendants]. On Windows, the processes of a job
@@ -87,6 +93,7 @@ type Result struct {
 	Err     *Error         // non-nil if the command could not be started
 	Expired bool           // the command was terminated because of the deadline set by Extend
 	Signal  syscall.Signal // the signal that terminated the command, if any; SIGKILL if the guard was killed
+	Waited  bool           // [WaitAfterSuccess] has waited for descendants
 
 	exitCode int
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -12,10 +13,12 @@ import (
 	"github.com/go-co-op/gocron/v2"
 
 	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/gocronlock"
 	"github.com/holdfast-go/holdfast/holdfasttest"
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 	"github.com/holdfast-go/holdfast/jobs"
+	"github.com/holdfast-go/holdfast/store/fallback"
 )
 
 type taskFunc func(job string, expect time.Duration, fn func(context.Context) error) gocron.Task
@@ -135,4 +138,30 @@ func TestTaskSurvivesReuseOfItsName(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestMinimumThatEndsWithTheClientIsRefused(t *testing.T) {
+	var isUp atomic.Bool
+	open := func(context.Context) (driver.Store, error) {
+		if !isUp.Swap(true) {
+			return nil, driver.ErrUnavailable
+		}
+		return fallback.New(holdfasttest.New(), fallback.None), nil
+	}
+	lazy, err := holdfast.OpenLazy(t.Context(), open)
+	storetest.Must(t, err)
+	locks := storetest.NewClient(t, lazy, nil)
+	for range 2 { // before and after the store has opened
+		_, err := gocronlock.NewLocker(locks, time.Minute).Lock(t.Context(), "job")
+		if !errors.Is(err, holdfast.ErrUnsupported) {
+			t.Errorf("Lock returned %v, want a refusal", err)
+		}
+	}
+	if job, err := jobs.New(locks, nil).Get(t.Context(), "job"); err != nil || job.State != jobs.Failing {
+		t.Errorf("the job is %+v, %v; want it to be failing", job, err)
+	}
+
+	lock, err := gocronlock.NewLocker(locks, 0).Lock(t.Context(), "no minimum")
+	storetest.Must(t, err)
+	storetest.Must(t, lock.Unlock(t.Context()))
 }

@@ -36,8 +36,13 @@ func bareURLIsSafeOrRefused(s *scenario) {
 	s.use(d, s.startStockRedis("--maxmemory", "100mb", "--maxmemory-policy", "volatile-lru").URL())
 	s.expectRemedy(d.call("rejected", "acquire", s.lock), "accept=lost-locks")
 
-	s.use(d, s.startStockRedis().URL())
+	stock := s.startStockRedis().URL()
+	s.use(d, stock)
 	s.expectRemedy(d.call("rejected", "once", s.key), "accept=lost-results")
+	s.expectRemedy(d.call("rejected", "run_job", s.lock, daily), "accept=lost-results")
+	if record := string(s.cli(nil, 1, "jobs", "--store", stock, "--exit-code")); !strings.Contains(record, "failing") {
+		s.Errorf("the refused job is not failing:\n%s", record)
+	}
 	s.equal("outage", d.call("unavailable", "acquire", s.lock, fields{"wait_ms": 1000}).Outage, false)
 	logs := strings.Join(d.call(success, "logs").Logs, "\n")
 	for _, want := range []string{"paused for another", "new or was restarted", "--appendfsync always"} {

@@ -18,6 +18,7 @@ import (
 	"github.com/holdfast-go/holdfast/internal/callinfo"
 	"github.com/holdfast-go/holdfast/internal/engine"
 	"github.com/holdfast-go/holdfast/internal/oncerun"
+	"github.com/holdfast-go/holdfast/internal/runrecord"
 	"github.com/holdfast-go/holdfast/internal/wire"
 	"github.com/holdfast-go/holdfast/jobs"
 	"github.com/holdfast-go/holdfast/once"
@@ -210,6 +211,9 @@ func (c *call) grant(ctx context.Context, b *backend, leases ...*holdfast.Lease)
 // lock performs "lock", "lock_all" or "adopt".
 func (c *call) lock(ctx context.Context, b *backend) error {
 	leases, err := c.acquire(ctx, b.locks)
+	if c.request.Record && runrecord.IsRefusal(err) {
+		b.jobs.RecordRefusal(ctx, c.request.Name, c.request.Expect.Duration(), err)
+	}
 	if err != nil {
 		return err
 	}

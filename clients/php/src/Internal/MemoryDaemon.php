@@ -52,6 +52,7 @@ final class MemoryDaemon implements Channel
                 '/v1/lock' => $this->inspect($query['name']),
                 '/v1/locks' => $this->listLocks($query['prefix'], (int) $query['limit']),
                 '/v1/jobs' => throw new HoldfastException('test listJobs() with a daemon instead of FakeClient', 501),
+                '/v1/jobs/record' => [],
                 '/v1/store' => ['min_ttl_ms' => 1, 'max_ttl_ms' => 86_400_000],
                 '/v1/once/begin' => $this->begin($request),
                 '/v1/once/finish' => $this->finish($request),

@@ -4,6 +4,7 @@ declare(strict_types=1);
 
 namespace Holdfast\Internal;
 
+use Holdfast\Client;
 use Holdfast\Exception\HoldfastException;
 use Holdfast\Exception\LockHeldException;
 use Holdfast\Exception\LockLostException;
@@ -17,8 +18,14 @@ use Holdfast\Leases;
  */
 final class Runner
 {
-    public function __construct(private readonly Transport $transport, private readonly Acquirer $acquirer)
-    {
+    /** The statuses with which a daemon refuses every start of a job: an invalid value, or an unsuitable store. */
+    private const REFUSALS = [400, 422, 501];
+
+    public function __construct(
+        private readonly Transport $transport,
+        private readonly Acquirer $acquirer,
+        private readonly Names $names,
+    ) {
     }
 
     /** Calls $work and releases the lease, as Client::withLock() describes. */
@@ -56,6 +63,9 @@ final class Runner
             [$periodHold] = $this->acquirer->beginRun($key, $options, RetryPolicy::ScheduledJob, $period->retention());
         } catch (LockHeldException) {
             return false;
+        } catch (HoldfastException $e) {
+            $this->recordRefusal($name, $options, $job, $e);
+            throw $e;
         }
         if ($periodHold === null) {
             $this->transport->info("$key has already succeeded; skipped");
@@ -98,6 +108,9 @@ final class Runner
             $hold = $this->acquirer->obtain($name, $options, RetryPolicy::ScheduledJob, $job, $period);
         } catch (LockHeldException) {
             return false;
+        } catch (HoldfastException $e) {
+            $this->recordRefusal($name, $options, $job, $e);
+            throw $e;
         }
         $fail = fn (?\Throwable $cause) => $hold->endJob($cause?->getMessage() ?? 'the script ended during the run');
         $this->runAndRelease(new Lease($hold), function (Lease $lease) use ($work, $hold, $fail): void {
@@ -106,5 +119,28 @@ final class Runner
         });
 
         return true;
+    }
+
+    /** Records a start that was refused as a failed run. An outage does not count: another host may run the job. */
+    private function recordRefusal(string $name, LockOptions $options, array $job, HoldfastException $cause): void
+    {
+        if (!in_array($cause->getCode(), self::REFUSALS, true)) {
+            return;
+        }
+        $now = (new \DateTimeImmutable())->format(DATE_RFC3339_EXTENDED);
+        $run = [
+            'id' => bin2hex(random_bytes(6)),
+            'label' => $options->label ?? Client::defaultLabel(),
+            'started_at' => $now,
+            'ended_at' => $now,
+            'outcome' => 'failed',
+            'detail' => "refused: {$cause->getMessage()}",
+            'expect_ms' => $job['expect_ms'],
+        ];
+        try {
+            $this->transport->send('/v1/jobs/record', ['name' => $this->names->full($name), 'run' => $run]);
+        } catch (HoldfastException) {
+            // The refusal matters more, and the store may be unable to keep records.
+        }
     }
 }

@@ -3,6 +3,7 @@ package once
 import (
 	"encoding/base64"
 	"encoding/json"
+	"fmt"
 	"maps"
 	"net/http"
 	"slices"
@@ -40,7 +41,7 @@ func (r *response) send(w http.ResponseWriter) {
 }
 
 // forReplay returns a copy of r without cookies, which often hold credentials. If the copy would exceed maxSize bytes
-// of JSON, its body is replaced by a notice.
+// of JSON, it returns a server error instead, which no client mistakes for the original.
 func (r *response) forReplay(maxSize int) response {
 	replay := response{
 		Status: r.Status, Header: withoutCookies(r.Header), LateHeader: withoutCookies(r.LateHeader),
@@ -49,19 +50,20 @@ func (r *response) forReplay(maxSize int) response {
 	envelope, _ := json.Marshal(replay) // no field can fail to encode
 	replay.Body = r.Body
 	if len(envelope)+base64.StdEncoding.EncodedLen(len(r.Body)) > maxSize {
-		replay.Body = []byte("The original response body was too large to store.\n")
-		replay.FlushedAt = nil
-		replay.LateHeader = nil
-		replay.Header.Set("Content-Type", "text/plain; charset=utf-8")
-		deleteBodyHeaders(replay.Header)
+		return problemResponse(fmt.Sprintf(
+			"the request has been handled with status %d, but its response was too large to store", r.Status))
 	}
 	return replay
 }
 
 // unknownResponse returns what is replayed for a handler that wrote nothing.
 func unknownResponse() response {
+	return problemResponse("the request has been handled, but its response was not recorded")
+}
+
+func problemResponse(detail string) response {
 	rec := &recorder{header: http.Header{}}
-	writeProblem(rec, http.StatusInternalServerError, "the request has been handled, but its response was not recorded")
+	writeProblem(rec, http.StatusInternalServerError, detail)
 	return *rec.response()
 }
 

@@ -20,16 +20,16 @@ type StoredReply = Pick<Reply, "status" | "headers"> & { body: string };
 
 /** Returns the stored form of a reply. It has no cookies, which often hold credentials. */
 export function toStored(reply: Reply): StoredReply {
+  if (reply.body.length > MAX_BODY_BYTES) return toStored(tooLarge(reply.status));
   const headers = { ...reply.headers };
   delete headers["set-cookie"];
   delete headers["x-middleware-set-cookie"]; // Next.js keeps a copy of them there
-  let { body } = reply;
-  if (body.length > MAX_BODY_BYTES) {
-    for (const name of BODY_HEADERS) delete headers[name];
-    headers["content-type"] = "text/plain; charset=utf-8";
-    body = Buffer.from("The original response body was too large to store.\n");
-  }
-  return { status: reply.status, headers, body: body.toString("base64") };
+  return { status: reply.status, headers, body: reply.body.toString("base64") };
+}
+
+/** Returns what a retry gets in place of a response that is too large to store. */
+function tooLarge(status: number): Reply {
+  return problem(500, `the request has been handled with status ${status}, but its response was too large to store`);
 }
 
 /** Returns the reply for a retry. */

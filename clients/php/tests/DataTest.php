@@ -33,6 +33,54 @@ final class DataTest extends TestCase
         }
     }
 
+    public function testResultThatJsonWouldLoseCountsAsDone(): void
+    {
+        $response = new class {
+            public array $headers = [];
+            protected int $status = 402;
+        };
+        $results = [
+            $response,
+            ['nested' => (object) ['response' => $response]],
+            self::serializable([$response]),
+            new \RuntimeException('declined'),
+            (fn () => yield 1)(),
+            fn () => 1,
+            new \SplObjectStorage(),
+        ];
+        foreach ($results as $result) {
+            $client = new FakeClient();
+            $this->assertUnencodable(fn () => $client->once('k', fn () => $result, ttl: 60, wait: 0));
+            $this->assertUnencodable(fn () => $client->once('k', fn () => 'ran twice', ttl: 60, wait: 0));
+        }
+    }
+
+    public function testResultThatJsonKeepsIsReplayed(): void
+    {
+        $receipt = new class {
+            public int $id = PHP_INT_MAX;
+        };
+        $result = [$receipt, new \stdClass(), new \ArrayObject([1]), new \DateTimeImmutable(), self::serializable(0.5)];
+        $client = new FakeClient();
+        foreach ([fn () => $result, fn () => 'ran twice'] as $work) {
+            $this->assertSame(json_decode(json_encode($result), true), $client->once('k', $work, ttl: 60, wait: 0));
+        }
+    }
+
+    private static function serializable(mixed $content): \JsonSerializable
+    {
+        return new class ($content) implements \JsonSerializable {
+            public function __construct(private readonly mixed $content)
+            {
+            }
+
+            public function jsonSerialize(): mixed
+            {
+                return $this->content;
+            }
+        };
+    }
+
     public function testStoredResultThatCannotBeDecodedIsAConflict(): void
     {
         $exchange = new Exchange('http://daemon', '/v1/once/begin', '{}', 5);

@@ -4,6 +4,7 @@ import asyncio
 import datetime
 import decimal
 import uuid
+from http import HTTPStatus
 
 import pytest
 from conftest import require_modules, require_results
@@ -74,3 +75,21 @@ def test_payload_of_another_type_names_the_remedy():
     locks.once("key", lambda _: None, payload="a")
     for same in b"a", bytearray(b"a"), memoryview(b"a"):
         locks.once("key", must_not_run, payload=same)
+
+
+@pytest.mark.parametrize(
+    "result",
+    [{7: "paid"}, [({"by_id": {1: "a", "1": "b"}},)], {None: 1}, {1}, b"x", float("nan"), "\ud800", KeyError(), iter([])],
+)
+def test_result_that_json_cannot_keep_counts_as_done(result):
+    locks = FakeClient()
+    for work in (lambda _: result), must_not_run:
+        with pytest.raises(holdfast.ConflictError) as raised:
+            locks.once("key", work)
+        assert raised.value.code == "unencodable"
+
+
+@pytest.mark.parametrize("result", [2**80 + 1, 0.1, -0.0, "\0\u2028", {"7": [None, True, {}]}, HTTPStatus.OK])
+def test_result_that_json_keeps_is_replayed(result):
+    locks = FakeClient()
+    assert locks.once("key", lambda _: result) == locks.once("key", must_not_run) == result

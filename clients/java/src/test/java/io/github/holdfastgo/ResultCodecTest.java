@@ -1,12 +1,15 @@
 package io.github.holdfastgo;
 
 import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.assertThatThrownBy;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.fail;
 
 import com.google.gson.Gson;
 import io.github.holdfastgo.testing.FakeClient;
 import java.lang.reflect.Type;
+import java.math.BigDecimal;
+import java.math.BigInteger;
 import java.time.Duration;
 import java.time.Instant;
 import java.time.LocalDate;
@@ -26,6 +29,7 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
+import java.util.TreeSet;
 import org.junit.jupiter.api.Test;
 
 class ResultCodecTest {
@@ -101,6 +105,41 @@ class ResultCodecTest {
     var result = Map.of(LocalDate.EPOCH, List.of(Long.MAX_VALUE));
     assertThat(plain.once("k", type, OnceOptions.defaults(), lease -> result)).isEqualTo(result);
     assertThat(plain.once("k", type, OnceOptions.defaults(), lease -> fail())).isEqualTo(result);
+  }
+
+  static class Outcome {
+    String id = "7";
+  }
+
+  static class Declined extends Outcome {
+    boolean declined = true;
+  }
+
+  @Test
+  void resultThatDecodingChangesCountsAsDone() {
+    Map<Object, Type> results =
+        Map.of(
+            new Declined(), Outcome.class,
+            List.of(new Declined()), new TypeRef<List<Outcome>>() {}.type(),
+            Map.of("id", BigInteger.TWO.pow(70)), Map.class,
+            new BigDecimal("0.12345678901234567890123"), Object.class);
+    results.forEach((result, type) -> {
+      String key = type.getTypeName();
+      var options = OnceOptions.defaults();
+      assertThatThrownBy(() -> plain.once(key, type, options, lease -> result))
+          .hasMessageContaining("changes when it is decoded as " + key);
+      assertThatThrownBy(() -> plain.once(key, type, options, lease -> fail()))
+          .hasFieldOrPropertyWithValue("code", "unencodable");
+    });
+  }
+
+  @Test
+  void orderAndNotationAreNoChange() throws Exception {
+    var result =
+        Map.of("id", Long.MAX_VALUE, "price", new BigDecimal("1.50"), "count", 3, "rate", 0.1f);
+    assertThat(plain.once("map", Map.class, lease -> result).get("id")).isEqualTo(Long.MAX_VALUE);
+    var descending = new TreeSet<>(List.of("a", "b", "c")).descendingSet();
+    assertThat(plain.once("set", TreeSet.class, lease -> new TreeSet<>(descending)).size()).isEqualTo(3);
   }
 
   @Test

@@ -188,6 +188,8 @@ class ApplicationCodecTest {
           for (String round : List.of("1", "2")) {
             users.team("differs/" + round, new Team(3, null));
             users.team("fails/" + round, new Team(3, ANN));
+            assertThatThrownBy(() -> users.team("differs/" + round, null))
+                .hasFieldOrPropertyWithValue("code", "unencodable");
           }
         });
     assertThat(output)

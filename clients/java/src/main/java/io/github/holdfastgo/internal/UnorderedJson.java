@@ -1,4 +1,4 @@
-package io.github.holdfastgo.spring;
+package io.github.holdfastgo.internal;
 
 import static java.util.stream.Collectors.joining;
 
@@ -10,11 +10,15 @@ import java.util.stream.StreamSupport;
 /**
  * Compares JSON texts without regard to order, because a decoded set or map may iterate in another
  * order than the original. JSON does not tell a set from a list, so this applies to every array.
+ * Applications must not use it.
+ *
+ * @hidden
  */
-final class UnorderedJson {
+public final class UnorderedJson {
   private UnorderedJson() {}
 
-  static boolean equal(String a, String b) {
+  /** Reports whether two JSON texts have the same values. */
+  public static boolean equal(String a, String b) {
     return a.equals(b)
         || sorted(JsonParser.parseString(a)).equals(sorted(JsonParser.parseString(b)));
   }
@@ -31,6 +35,9 @@ final class UnorderedJson {
           .map(member -> new JsonPrimitive(member.getKey()) + ":" + sorted(member.getValue()))
           .sorted()
           .collect(joining(",", "{", "}"));
+    }
+    if (json instanceof JsonPrimitive primitive && primitive.isNumber()) {
+      return primitive.getAsBigDecimal().stripTrailingZeros().toString();
     }
     return json.toString();
   }

@@ -167,3 +167,15 @@ def test_an_endpoint_can_name_a_type_that_is_imported_only_for_checking():
     exec(compile(source, "endpoint.py", "exec", dont_inherit=True), module)
     app = application(module["endpoint"])
     assert [post(app), post(app)] == [(200, False), (200, True)]
+
+
+@pytest.mark.parametrize(
+    ("method", "optional", "required"), [("post", False, True), ("post", True, False), ("put", False, False)]
+)
+def test_openapi_says_whether_the_key_is_required(method, optional, required):
+    router = IdempotentRouter(AsyncFakeClient(), user=lambda: 7, optional=optional)
+    getattr(router, method)("/orders")(lambda: None)
+    app = FastAPI()
+    app.include_router(router)
+    [header] = app.openapi()["paths"]["/orders"][method]["parameters"]
+    assert (header["name"], header["in"], header["required"]) == ("idempotency-key", "header", required)

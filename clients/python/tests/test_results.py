@@ -79,7 +79,17 @@ def test_payload_of_another_type_names_the_remedy():
 
 @pytest.mark.parametrize(
     "result",
-    [{7: "paid"}, [({"by_id": {1: "a", "1": "b"}},)], {None: 1}, {1}, b"x", float("nan"), "\ud800", KeyError(), iter([])],
+    [
+        {7: "paid"},
+        [({"by_id": {1: "a", "1": "b"}},)],
+        {None: 1},
+        {1},
+        b"x",
+        float("nan"),
+        "\ud800",
+        KeyError(),
+        iter([]),
+    ],
 )
 def test_result_that_json_cannot_keep_counts_as_done(result):
     locks = FakeClient()

@@ -103,6 +103,17 @@ def test_lock_around_the_transaction_can_be_reentered(locks):
             pass
 
 
+def test_connection_without_autocommit_is_refused_unless_it_opts_out(locks):
+    transaction.set_autocommit(False, using="other")
+    try:
+        with pytest.raises(RuntimeError, match="autocommit is off on database 'other'"):
+            locks.acquire("a")
+        locks.acquire("a", in_transaction=True).release()
+    finally:
+        transaction.set_autocommit(True, using="other")
+    locks.acquire("a").release()
+
+
 def test_semaphore_is_allowed(locks):
     with transaction.atomic(), locks.lock("pool", limit=3) as lease:
         assert lease.valid

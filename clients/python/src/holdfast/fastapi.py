@@ -10,7 +10,7 @@ from typing import Any, NoReturn, cast
 
 import fastapi
 from anyio import CancelScope
-from fastapi import APIRouter, Depends, Header, Request, Response
+from fastapi import APIRouter, Depends, Request, Response
 from fastapi.concurrency import run_in_threadpool
 from fastapi.routing import APIRoute
 from starlette.types import Message, Receive, Scope, Send
@@ -117,7 +117,9 @@ def _check_version() -> None:
 def _route_class(client: AsyncClient, user: Callable[..., Any], optional: bool, options: Options) -> type[APIRoute]:
     caller = Depends(user)
 
-    async def prepare(request: Request, user_id: Any = caller, idempotency_key: str = Header("")) -> _Begin:
+    async def prepare(request: Request, user_id: Any = caller) -> _Begin:
+        idempotency_key = request.headers.get("idempotency-key", "")
+
         async def begin() -> Reply | None:
             if not needs_key(request.method, idempotency_key, optional):
                 return None
@@ -133,9 +135,21 @@ def _route_class(client: AsyncClient, user: Callable[..., Any], optional: bool, 
             methods = {method.upper() for method in settings.get("methods") or ()}
             if methods - SAFE_METHODS:
                 endpoint = _guard(endpoint, prepare)
+                is_required = all(needs_key(method, "", optional) for method in methods)
+                settings["openapi_extra"] = _document_key(settings.get("openapi_extra") or {}, endpoint, is_required)
             super().__init__(path, endpoint, **settings)
 
     return IdempotentRoute
+
+
+def _document_key(extra: dict[str, Any], endpoint: Callable[..., Any], is_required: bool) -> dict[str, Any]:
+    """Add the header to a route's OpenAPI operation. As a required parameter, it would get FastAPI's 422 if missing."""
+    parameters = extra.get("parameters", [])
+    is_documented = any(parameter.get("name", "").lower() == "idempotency-key" for parameter in parameters)
+    if is_documented or "idempotency_key" in inspect.signature(endpoint).parameters:
+        return extra
+    header = {"name": "idempotency-key", "in": "header", "required": is_required, "schema": {"type": "string"}}
+    return extra | {"parameters": [*parameters, header]}
 
 
 def current_run(request: Request) -> IdempotentRun[AsyncLease]:

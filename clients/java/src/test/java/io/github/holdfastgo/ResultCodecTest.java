@@ -119,10 +119,14 @@ class ResultCodecTest {
   void resultThatDecodingChangesCountsAsDone() {
     Map<Object, Type> results =
         Map.of(
-            new Declined(), Outcome.class,
-            List.of(new Declined()), new TypeRef<List<Outcome>>() {}.type(),
-            Map.of("id", BigInteger.TWO.pow(70)), Map.class,
-            new BigDecimal("0.12345678901234567890123"), Object.class);
+            new Declined(),
+            Outcome.class,
+            List.of(new Declined()),
+            new TypeRef<List<Outcome>>() {}.type(),
+            Map.of("id", BigInteger.TWO.pow(70)),
+            Map.class,
+            new BigDecimal("0.12345678901234567890123"),
+            Object.class);
     results.forEach((result, type) -> {
       String key = type.getTypeName();
       var options = OnceOptions.defaults();
@@ -139,7 +143,8 @@ class ResultCodecTest {
         Map.of("id", Long.MAX_VALUE, "price", new BigDecimal("1.50"), "count", 3, "rate", 0.1f);
     assertThat(plain.once("map", Map.class, lease -> result).get("id")).isEqualTo(Long.MAX_VALUE);
     var descending = new TreeSet<>(List.of("a", "b", "c")).descendingSet();
-    assertThat(plain.once("set", TreeSet.class, lease -> new TreeSet<>(descending)).size()).isEqualTo(3);
+    assertThat(plain.once("set", TreeSet.class, lease -> new TreeSet<>(descending)).size())
+        .isEqualTo(3);
   }
 
   @Test

@@ -24,10 +24,11 @@ import java.lang.annotation.Target;
  * <p>A web application with JPA does not start unless it sets {@code spring.jpa.open-in-view}. Set
  * it to false, or an entity that the request loaded before the call stays cached.
  *
- * <p>As with {@code Transactional}, the call must come from another bean. The method must finish
- * its work before it returns, so asynchronous and lazy return types, such as futures, streams and
- * lambdas, and suspending functions are rejected at startup. So are lifecycle callbacks such as
- * {@code PostConstruct}, which Spring calls without the proxy.
+ * <p>As with {@code Transactional}, the call must come from another bean, and a bean that calls the
+ * method itself is rejected at startup. The method must finish its work before it returns, so
+ * asynchronous and lazy return types, such as futures, streams and lambdas, and suspending
+ * functions are rejected at startup. So are lifecycle callbacks such as {@code PostConstruct},
+ * which Spring calls without the proxy.
  *
  * <p>To run a {@code Scheduled} method on one instance, use {@link ScheduledJob}. This annotation
  * makes the instances take turns, so it is rejected there unless it sets {@link #waitTime}.

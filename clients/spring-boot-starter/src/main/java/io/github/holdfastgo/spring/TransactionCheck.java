@@ -27,7 +27,8 @@ final class TransactionCheck {
   private static final String CLIENT =
       "lock \"%s\" was requested inside a transaction, and would end before the commit; begin the"
           + " transaction inside the work, or if the work writes nothing in it or the lock outlasts"
-          + " it, add withInTransaction() to the options";
+          + " it, add withInTransaction() to the options, in a bean of your own for a LockRegistry,"
+          + " or call adoptInTransaction instead of adopt";
 
   private static final String JOB =
       "the @ScheduledJob %s was called inside a transaction, so it would count as done before the"

@@ -169,13 +169,26 @@ class ClientInTransactionTest {
   }
 
   @Test
-  void adaptersFollowTheirOwnContracts() {
+  void registryAndAdoptionAreRefused() {
+    application.run(context -> {
+      String handle = locks.acquire("detached").detach();
+      var lock = context.getBean(LockRegistry.class).obtain("group");
+      inTransaction(() -> {
+        assertThatThrownBy(lock::lock).hasMessageContaining("inside a transaction");
+        assertThatThrownBy(() -> locks.adopt(handle))
+            .hasMessageContaining("adoptInTransaction")
+            .hasMessageNotContaining(handle);
+        locks.adoptInTransaction(handle).close();
+      });
+      lockAndUnlock(lock);
+    });
+  }
+
+  @Test
+  void shedLockFollowsItsOwnContract() {
     var task = new LockConfiguration(Instant.now(), "task", Duration.ofMinutes(1), Duration.ZERO);
     application.run(context ->
-        inTransaction(() -> {
-          lockAndUnlock(context.getBean(LockRegistry.class).obtain("group"));
-          context.getBean(LockProvider.class).lock(task).orElseThrow().unlock();
-        }));
+        inTransaction(() -> context.getBean(LockProvider.class).lock(task).orElseThrow().unlock()));
   }
 
   /** Spring Cloud's RefreshScope puts such a proxy, whose fields are null, in front of a bean. */

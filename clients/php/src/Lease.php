@@ -12,8 +12,8 @@ use Holdfast\Internal\Hold;
 /**
  * A hold on a lock, valid until a deadline on this process's monotonic clock.
  *
- * It is renewed while the client runs a callback with it. Otherwise it expires after its TTL, unless it was obtained
- * with autoRenew or you call refresh().
+ * It is renewed until it is released or the script ends. With autoRenew: false, it expires after its TTL unless you
+ * call refresh().
  */
 final class Lease
 {

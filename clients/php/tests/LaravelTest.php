@@ -57,6 +57,19 @@ final class LaravelTest extends TestCase
         Carbon::setTestNow('2030-01-01 03:00:00');
     }
 
+    public function testSessionLockHidesTheId(): void
+    {
+        $locks = new \Holdfast\Testing\FakeClient();
+        $store = new \Holdfast\Laravel\HoldfastStore($locks, new \Illuminate\Cache\ArrayStore());
+        $id = str_repeat('aB3d', 10);
+        $this->assertTrue($store->lock("session:$id", 10)->get());
+        $this->assertFalse($store->lock("session:$id", 10)->get());
+        $this->assertTrue($store->lock('session:cleanup', 10)->get());
+        $names = array_column($locks->listLocks()->locks, 'name');
+        $this->assertContains('session:cleanup', $names);
+        $this->assertStringNotContainsString($id, implode($names));
+    }
+
     /** Boots an application and makes it the current one. */
     private function boot(array $holdfast = []): Application
     {

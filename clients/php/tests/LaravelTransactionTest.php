@@ -85,13 +85,10 @@ final class LaravelTransactionTest extends TestCase
 
     public static function calls(): iterable
     {
-        // withLease() takes no lock, and has tests of its own.
-        yield from array_diff_key([...RenewalTest::callbackMethods()], ['withLease' => true, 'adopted' => true]);
+        // withLease() and adopt() need an earlier lease, and have tests of their own.
+        yield from array_diff_key([...RenewalTest::methods()], ['withLease' => true, 'adopt' => true]);
         yield 'lead' => [fn (Client $c, $work, ...$o) => $c->lead('a', $work, 30, 0, ...$o)];
         yield 'shared' => [fn (Client $c, $work, ...$o) => $c->withLock('a', $work, 30, 0, ...$o, shared: true)];
-        yield 'acquire' => [fn (Client $c, $work, ...$o) => $work($c->acquire('a', 30, 0, ...$o))];
-        yield 'tryAcquire' => [fn (Client $c, $work, ...$o) => $work($c->tryAcquire('a', 30, ...$o))];
-        yield 'acquireAll' => [fn (Client $c, $work, ...$o) => $work($c->acquireAll(['a', 'b'], 30, 0, ...$o))];
         yield 'Cache::lock block' => [fn (Client $c, $work, ...$o) => Cache::lock('a', 30)->block(5, $work, ...$o)];
         yield 'Cache::lock get' => [fn (Client $c, $work, ...$o) => Cache::lock('a', 30)->get($work, ...$o)];
         yield 'bare block' => [fn (Client $c, $work, ...$o) => $work(Cache::lock('a', 30)->block(5, ...$o))];

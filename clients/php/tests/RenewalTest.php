@@ -25,21 +25,24 @@ final class RenewalTest extends TestCase
         $this->locks = new FakeClient(logger: new NullLogger());
     }
 
-    public static function callbackMethods(): iterable
+    public static function methods(): iterable
     {
         yield 'withLock' => [fn (Client $c, $work, ...$o) => $c->withLock('a', $work, 30, 0, ...$o)];
         yield 'set' => [fn (Client $c, $work, ...$o) => $c->withLock(['a', 'b'], $work, 30, 0, ...$o)];
-        yield 'withLease' => [fn (Client $c, $work, ...$o) => $c->withLease($c->acquire('a', 30, 0), $work, ...$o)];
-        yield 'adopted' => [
-            fn (Client $c, $work, ...$o) => $c->withLease($c->adopt($c->acquire('a', 30, 0)->detach()), $work, ...$o),
+        yield 'withLease' => [
+            fn (Client $c, $work, ...$o) => $c->withLease($c->acquire('a', 30, 0, autoRenew: false), $work, ...$o),
         ];
+        yield 'acquire' => [fn (Client $c, $work, ...$o) => $work($c->acquire('a', 30, 0, ...$o))];
+        yield 'tryAcquire' => [fn (Client $c, $work, ...$o) => $work($c->tryAcquire('a', 30, ...$o))];
+        yield 'acquireAll' => [fn (Client $c, $work, ...$o) => $work($c->acquireAll(['a', 'b'], 30, 0, ...$o))];
+        yield 'adopt' => [fn (Client $c, $work, ...$o) => $work($c->adopt($c->acquire('a', 30, 0)->detach(), ...$o))];
         yield 'once' => [fn (Client $c, $work, ...$o) => $c->once('a', $work, 30, 0, ...$o)];
         yield 'runJob' => [fn (Client $c, $work, ...$o) => $c->runJob('a', $work, 30, ...$o, holdAtLeast: 5)];
         yield 'oncePer' => [fn (Client $c, $work, ...$o) => $c->runJob('a', $work, 30, ...$o, oncePer: 'day')];
     }
 
-    /** @dataProvider callbackMethods */
-    public function testCallbackOutlastsItsTtlUnlessItOptsOut(\Closure $call): void
+    /** @dataProvider methods */
+    public function testWorkOutlastsItsTtlUnlessItOptsOut(\Closure $call): void
     {
         $work = function ($lease): void {
             $this->skip(40);
@@ -60,13 +63,6 @@ final class RenewalTest extends TestCase
         }, ttl: 30, wait: 0);
     }
 
-    public function testAcquireKeepsItsTtl(): void
-    {
-        $lease = $this->locks->acquire('a', ttl: 30, wait: 0);
-        $this->skip(40);
-        $this->assertFalse($lease->isValid());
-    }
-
     public function testLaravelsLockKeepsItsTtl(): void
     {
         Environment::requireClass(\Illuminate\Cache\Lock::class, 'laravel/framework');
@@ -82,7 +78,7 @@ final class RenewalTest extends TestCase
      */
     public function testReentrantCallbackRenewsOnlyWhileItRuns(string|array $name): void
     {
-        $outer = $this->locks->acquire('a', ttl: 30, wait: 0);
+        $outer = $this->locks->acquire('a', ttl: 30, wait: 0, autoRenew: false);
         foreach ([1, 2] as $_) {
             $this->locks->withLock($name, function () use ($name): void {
                 $this->locks->withLock($name, fn () => null, ttl: 30, wait: 0, reentrant: true);
@@ -97,7 +93,7 @@ final class RenewalTest extends TestCase
     public function testHandleHasOneAdopterAtATime(): void
     {
         $handle = $this->locks->acquire('a', ttl: 30, wait: 0)->detach();
-        $first = $this->locks->adopt($handle);
+        $first = $this->locks->adopt($handle, autoRenew: false);
         $first->refresh(600);
         $this->skip(500);
         $this->assertSame(['a'], array_column($this->locks->listLocks()->locks, 'name'));
@@ -111,7 +107,7 @@ final class RenewalTest extends TestCase
     public function testFormerAdopterLeavesTheNextOneAlone(): void
     {
         $handle = $this->locks->acquire('a', ttl: 30, wait: 0)->detach();
-        $first = $this->locks->adopt($handle);
+        $first = $this->locks->adopt($handle, autoRenew: false);
         $this->locks->resume($handle)->refresh(600); // as "holdfast renew" would
         $this->skip(40);
         $second = $this->locks->adopt($handle);

@@ -20,7 +20,13 @@ final class ParentProcess
 
     public function isAlive(): bool
     {
-        return $this->hasLeft ? posix_kill($this->id, 0) : posix_getppid() === $this->id;
+        return $this->hasLeft ? posix_kill($this->id, 0) && !$this->isZombie() : posix_getppid() === $this->id;
+    }
+
+    /** A signal still reaches a process that has died, for as long as nobody reaps it. */
+    private function isZombie(): bool
+    {
+        return str_contains((string) @file_get_contents("/proc/$this->id/status"), "\nState:\tZ");
     }
 
     /**

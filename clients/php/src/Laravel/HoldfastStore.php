@@ -31,7 +31,13 @@ class HoldfastStore implements LockProvider, Store
     {
         $owner = $owner === null ? null : (string) $owner;
 
-        return new HoldfastLock($this->client, (string) $name, (float) $seconds, $owner);
+        return new HoldfastLock($this->client, self::hideSessionId((string) $name), (float) $seconds, $owner);
+    }
+
+    /** Session blocking names its lock after the session's ID, with which a reader of the logs could log in. */
+    private static function hideSessionId(string $name): string
+    {
+        return preg_match('/^session:[A-Za-z0-9]{40}$/D', $name) ? 'session:' . hash('sha256', $name) : $name;
     }
 
     public function restoreLock($name, $owner): HoldfastLock

@@ -124,13 +124,14 @@ class ResponsesTest {
     }
 
     @ParameterizedTest
-    @ValueSource(strings = {"booleanWithPrefix", "readOnlyProperty", "computedFromIgnored"})
-    void firstCallLogsThatTheReplayDiffers(String path) throws Exception {
-      Answer own = compareFirstAnswers(path);
+    @ValueSource(
+        strings = {"booleanWithPrefix", "readOnlyProperty", "computedFromIgnored", "subclass"})
+    void resultThatWouldDifferFailsOnlyTheReplay(String path) throws Exception {
+      assertThat(compareFirstAnswers(path).status()).isEqualTo(200);
       assertOneError("Orders." + path + " changes when it is stored");
       Answer replay = post(guarded, path);
-      assertThat(replay.status()).isEqualTo(200);
-      assertThat(replay.body()).isNotEqualTo(own.body());
+      assertThat(replay.status()).isEqualTo(500);
+      assertThat(replay.effects()).isOne();
 
       chooseKey();
       post(guarded, path);
@@ -148,15 +149,6 @@ class ResponsesTest {
       assertOneError("Orders." + path + " cannot be decoded");
       Answer replay = post(guarded, path);
       assertThat(replay.status()).isEqualTo(500);
-      assertThat(replay.effects()).isOne();
-    }
-
-    @Test
-    void subclassIsReplayedAsTheDeclaredClass() throws Exception {
-      assertThat(compareFirstAnswers("subclass").body()).contains("members");
-      assertOneError("Orders.subclass changes when it is stored");
-      Answer replay = post(guarded, "subclass");
-      assertThat(replay.body()).contains("family").doesNotContain("members", "secret");
       assertThat(replay.effects()).isOne();
     }
 

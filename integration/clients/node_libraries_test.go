@@ -3,9 +3,11 @@
 package clients_test
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver/redistest"
@@ -45,6 +47,36 @@ func TestNodeBullMQRecipe(t *testing.T) {
 		a.wantCalls(t, "sync-busy", done+1)
 		call.result <- "done"
 	}
+}
+
+func TestNodeBullMQRecipeOutlastsAPause(t *testing.T) {
+	tier.Long(t)
+	t.Parallel()
+	redis, err := redistest.StartStock() // it has the queue and the locks, and grants none at first
+	must(t, err)
+	t.Cleanup(redis.Close)
+	a := newRecipeApp(t, t.TempDir())
+	a.env = append(a.env, "REDIS_URL="+redis.URL(), "HOLDFAST_STORE="+redis.URL())
+	recipe := readReadme(t, "node").sections(t, "Setup") + readReadme(t, "node", "bullmq.md").text
+	saveRecipes(t, "nodejs", recipe, a.dir, nil)
+	installWithNodeClient(t, a.dir, "bullmq@6.9.14", "ioredis@6.2.0")
+
+	must(t, run(a.dir, slices.Concat([]string{"env"}, a.env, []string{"node", "enqueue.mjs", "first"})...))
+	a.start(t, 1, "node", "worker.mjs")
+	waitFor(t, "a delayed job", func() bool {
+		delayed, _ := redis.Do("ZCARD", "bull:sync:delayed")
+		return strings.Contains(fmt.Sprint(delayed), "1")
+	})
+	redis.EndPause()
+	a.awaitCall(t, "sync-first", 1).result <- "done"
+}
+
+func TestNodeAdaptersDoNotChangeAnswers(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	must(t, os.CopyFS(dir, os.DirFS("testdata/node/adapters")))
+	linkNodeModules(t, dir)
+	must(t, run(dir, "env", pathWithDaemon(), "node", "--test", "--test-timeout=300000", "answers.test.mjs"))
 }
 
 func TestNodeNextRecipe(t *testing.T) {

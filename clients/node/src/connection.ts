@@ -70,7 +70,7 @@ export class HiddenDisconnect {
 // The requests of a connection share a view, because libraries add one listener for each socket that they see.
 const views = new WeakMap<Socket, SocketView>();
 
-const LISTENER_METHODS = ["on", "once", "addListener", "off", "removeListener"] as const;
+const LISTENER_METHODS = ["on", "once", "addListener"] as const;
 
 /** A stand-in for a socket. The socket itself must not be changed, because Node.js acts on its state. */
 class SocketView {
@@ -83,6 +83,7 @@ class SocketView {
     this.#socket = socket;
     this.proxy = new Proxy(socket, { get: (_, key) => this.#get(key) });
     socket.once("close", () => this.#notify());
+    socket.on("removeListener", (event, listener) => this.#postponed.off(event, listener));
   }
 
   /** Makes the socket look open until the result is disposed. */
@@ -102,8 +103,17 @@ class SocketView {
     const method = LISTENER_METHODS.find((name) => name === key);
     if (method) {
       return (event: string, listener: () => void) => {
-        const emitter: EventEmitter = event === "error" || event === "close" ? this.#postponed : this.#socket;
-        emitter[method](event, listener);
+        if (event === "error" || event === "close") {
+          this.#postponed[method](event, listener);
+          // After the response, `req.socket` is the real socket again, and `off` must find the listener there. It finds
+          // a wrapper by its property `listener`, as it does for `once`.
+          this.#socket.on(
+            event,
+            Object.assign(() => {}, { listener }),
+          );
+        } else {
+          (this.#socket as EventEmitter)[method](event, listener);
+        }
         return this.proxy;
       };
     }

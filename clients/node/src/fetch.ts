@@ -31,6 +31,7 @@ export function idempotent<Req extends Request = Request, Rest extends unknown[]
     }
     const call = () => handler(request, ...rest);
     if (idempotency.passesThrough(request, headOf(request))) return call();
-    return new FetchExchange(request, { call }).serve(idempotency, request);
+    const exchange = new FetchExchange(request, { call });
+    return exchange.toResponse(await idempotency.answer(request, exchange));
   };
 }

@@ -2,7 +2,8 @@
 
 import type { Context, Env, MiddlewareHandler } from "hono";
 import type { Client } from "./client.js";
-import { FetchExchange, headOf } from "./fetch-exchange.js";
+import { FetchExchange, headOf, RawReply } from "./fetch-exchange.js";
+import { Outgoing } from "./hono-outgoing.js";
 import { Idempotency, type IdempotentOptions } from "./idempotency.js";
 
 export { currentRun, type IdempotentOptions, type IdempotentRun } from "./idempotency.js";
@@ -29,18 +30,21 @@ export function idempotent<E extends Env = any>(
 
   return async (c, next) => {
     if (idempotency.passesThrough(c, headOf(c.req.raw))) return next();
+    const outgoing = new Outgoing(c);
     const exchange = new FetchExchange(c.req.raw, {
       outerHeaders: c.newResponse(null).headers,
       cachedBody: () => c.req.arrayBuffer(),
       async call() {
-        await next();
+        const raw = await outgoing.record(next);
+        if (raw) return new RawReply(raw);
         // Hono would make up an empty 200 here, and report the mistake only later.
         if (!c.finalized) throw new TypeError("the handler has not responded: return a Response");
         return c.res;
       },
     });
-    const response = await exchange.serve(idempotency, c);
+    const reply = await idempotency.answer(c, exchange);
+    if (await outgoing.deliver(reply)) return;
     c.res = undefined; // or Hono would copy the headers of the response that this one replaces
-    c.res = response;
+    c.res = exchange.toResponse(reply);
   };
 }

@@ -9,7 +9,7 @@ import (
 
 // CheckJobMinimum returns an error matching [driver.ErrUnsupported] if a job has a minimum hold time, and the store is
 // known to free the job's lock as soon as this process exits.
-func CheckJobMinimum(info driver.Info, name string, minimum time.Duration) error { //nolint:gocritic // from Info()
+func CheckJobMinimum(info driver.Info, name string, minimum time.Duration) error {
 	if minimum == 0 || info.Unopened || RecordedMinimum(&info, driver.ExclusiveLimit) > 0 {
 		return nil
 	}

@@ -62,7 +62,7 @@ func (p *purchase) firstResponse() {
 			if c.result != "" && !strings.HasPrefix(got.status, strings.Fields(c.result)[1]) {
 				t.Fatalf("the handler did not do as it was told:\n%s", got)
 			}
-			if got.code < http.StatusMultipleChoices {
+			if got.code < http.StatusMultipleChoices && c.name != "LargeBody" { // largeBody checks that replay
 				p.wantReplay(1, got.code, "")
 			}
 		})

@@ -43,7 +43,8 @@ func bareURLIsSafeOrRefused(s *scenario) {
 	if record := string(s.cli(nil, 1, "jobs", "--store", stock, "--exit-code")); !strings.Contains(record, "failing") {
 		s.Errorf("the refused job is not failing:\n%s", record)
 	}
-	s.equal("outage", d.call("unavailable", "acquire", s.lock, fields{"wait_ms": 1000}).Outage, false)
+	paused := d.call("unavailable", "acquire", s.lock, withDefaultTTL, fields{"wait_ms": 1000})
+	s.equal("outage", paused.Outage, false)
 	logs := strings.Join(d.call(success, "logs").Logs, "\n")
 	for _, want := range []string{"paused for another", "new or was restarted", "--appendfsync always"} {
 		if !strings.Contains(logs, want) {

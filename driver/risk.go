@@ -36,8 +36,8 @@ func (i *Info) Refusal() error {
 }
 
 // CheckUnrenewed returns an [ErrUnsafe] if a crash of the server would give two holders to a lock that has the given
-// TTL and that nobody renews, unless the user has accepted that. Such a lock outlasts the pause, and its holder does not
-// find out that it was lost.
+// TTL and that nobody renews, unless the user has accepted that. Such a lock outlasts the pause, and its holder does
+// not find out that it was lost.
 func (i *Info) CheckUnrenewed(ttl time.Duration) error {
 	if i.Volatile == "" || i.Grace == 0 || ttl <= i.Grace || i.Accepted.Includes(LostLocks) {
 		return nil

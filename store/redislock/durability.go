@@ -57,7 +57,8 @@ func (info serverInfo) volatility() string {
 	return ""
 }
 
-// probeWriteLua writes a key that expires at once, under the first hash tag that the server has. It returns 1 if it did.
+// probeWriteLua writes a key that expires at once, under the first hash tag that the server has. It returns 1
+// if it did.
 const probeWriteLua = `
 for tag = 0, 255 do
   if redis.pcall('SET', string.format('holdfast:{%02x}:probe', tag), '', 'PX', 1).ok then

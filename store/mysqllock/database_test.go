@@ -8,6 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/driver/netcall"
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 )
 
@@ -78,4 +80,22 @@ func TestRenewalTakesFirstFreeConnection(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestTimeoutJustAfterRefusalIsNoOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for timeout, wantOutage := range map[time.Duration]bool{time.Millisecond: false, driver.RequestTimeout: true} {
+			var d database
+			d.lastRefusal.note(t.Context(), driver.ErrDenied)
+			ctx, cancel := netcall.WithTimeout(t.Context(), timeout)
+			defer cancel()
+			err := d.withView(ctx, func(*epochView) error {
+				<-ctx.Done()
+				return classify(context.Cause(ctx))
+			})
+			if driver.IsOutage(err) != wantOutage {
+				t.Errorf("got %v after %v; want an outage: %t", err, timeout, wantOutage)
+			}
+		}
+	})
 }

@@ -17,6 +17,9 @@ import (
 // log of a scheduler that keeps running.
 const maxAge = 10 * time.Second
 
+// maxStages is how many commands of a pipeline are examined. Named pipes could form a loop.
+const maxStages = 16
+
 // Target returns the name of a file that has just been emptied to receive the standard output, or "" if there is none.
 // On Linux, it follows a pipeline, for which it can block for a second. Output that is mixed with standard error is a
 // log, and does not count.
@@ -27,7 +30,7 @@ func Target() string {
 		return ""
 	}
 	if out.Mode()&os.ModeNamedPipe != 0 {
-		return followPipe(out, time.Now().Add(settleTime))
+		return followPipe(out, maxStages, time.Now().Add(settleTime))
 	}
 	if os.Getenv("SYSTEMD_EXEC_PID") == strconv.Itoa(os.Getpid()) {
 		return "" // StandardOutput=file: creates a file at the first start, but never empties it
@@ -49,7 +52,7 @@ func wasEmptied(file os.FileInfo, flags int) bool {
 }
 
 // followPipe returns a file that a later command of the pipeline has emptied, or "".
-func followPipe(pipe os.FileInfo, deadline time.Time) string {
+func followPipe(pipe os.FileInfo, stages int, deadline time.Time) string {
 	own := openFiles(os.Getpid())
 	for _, files := range awaitReaders(pipe, deadline) {
 		for _, file := range files {
@@ -60,8 +63,8 @@ func followPipe(pipe os.FileInfo, deadline time.Time) string {
 			case wasEmptied(file.info, file.flags()):
 				name, _ := os.Readlink(file.path("fd"))
 				return name
-			case file.fd == syscall.Stdout && file.info.Mode()&os.ModeNamedPipe != 0 && time.Now().Before(deadline):
-				if name := followPipe(file.info, deadline); name != "" {
+			case file.fd == syscall.Stdout && file.info.Mode()&os.ModeNamedPipe != 0 && stages > 1:
+				if name := followPipe(file.info, stages-1, deadline); name != "" {
 					return name
 				}
 			}

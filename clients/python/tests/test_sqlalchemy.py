@@ -234,6 +234,27 @@ def test_each_kind_of_write_needs_a_commit(locks, session, sku, write):
         write(session, sku)
 
 
+def test_lease_from_acquire_is_checked_too(locks, session, sku):
+    def buy(finish):
+        lease = locks.acquire("stock", wait=0)
+        try:
+            sell(session.get(Item, sku))
+            finish()
+        finally:
+            lease.release()
+
+    with pytest.raises(RuntimeError, match=UNCOMMITTED):
+        buy(session.flush)
+    with pytest.raises(RuntimeError, match=OLDER):
+        buy(session.commit)
+    session.rollback()
+    with pytest.raises(ZeroDivisionError):
+        buy(lambda: 1 / 0)
+    session.rollback()
+    buy(session.commit)
+    assert session.get(Item, sku).stock == 0
+
+
 def test_safe_uses_are_allowed(locks, session, sku):
     with locks.lock("only reads"):
         log_in(session)

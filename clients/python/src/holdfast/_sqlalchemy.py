@@ -10,7 +10,7 @@ import sys
 import threading
 import time
 import weakref
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import Any
 
 from . import _caller
@@ -26,7 +26,7 @@ _listening = threading.Lock()
 
 
 class Watch:
-    """The sessions that are used in one block. Create it once the locks are held."""
+    """The sessions that are used under one acquisition. Create it once the locks are held."""
 
     def __init__(self, subject: str, refuse: Callable[[str], None], *, allows_older: bool) -> None:
         self._subject = subject
@@ -83,10 +83,6 @@ def _listen_to_columns(mapper: Any) -> None:
         sys.modules["sqlalchemy.event"].listen(column.class_attribute, "set", _on_set, raw=True)
 
 
-def _watches() -> Iterator[Watch]:
-    return (block.watch for block in _caller.open_blocks() if block.watch)
-
-
 def _on_begin(session: Any, transaction: Any) -> None:
     if transaction.parent is None:
         session.info[_BEGAN_AT] = time.perf_counter_ns()
@@ -113,7 +109,7 @@ def _on_set(state: Any, *_: object) -> None:
 
 def _on_use(session: Any, *, writes: bool) -> None:
     """`writes` says that the changes go to the database now, after which the session no longer lists them."""
-    for watch in _watches():
+    for watch in _caller.watches():
         watch.check_use(session)
         if writes:
             session.info[_HAS_WRITTEN] = True

@@ -50,6 +50,11 @@ def test_fastapis_encoder():
         assert asyncio.run(locks.once("key", function, json_default=jsonable_encoder)) == STORED_ORDER
 
 
+def test_keys_from_the_encoder_must_be_strings():
+    with pytest.raises(holdfast.ConflictError, match="convert it to a string"):
+        FakeClient().once("key", lambda _: {7}, json_default=dict.fromkeys)
+
+
 def test_error_names_the_remedy():
     with pytest.raises(holdfast.ConflictError, match=r"UUID.*pass json_default"):
         FakeClient().once("key", lambda _: ORDER)

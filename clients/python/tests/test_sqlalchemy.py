@@ -22,7 +22,8 @@ import sqlmodel
 from fastapi import Depends, FastAPI
 from flask import Flask
 from flask_sqlalchemy import SQLAlchemy
-from sqlalchemy import NullPool, create_engine, text, update
+from sqlalchemy import NullPool, create_engine, insert, select, text, update
+from sqlalchemy.exc import IntegrityError
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import Session
 
@@ -221,6 +222,14 @@ WRITES = {
     "flush": lambda session, sku: (sell(session.get(Item, sku)), session.flush()),
     "update": lambda session, sku: session.execute(update(Item).where(Item.sku == sku).values(stock=0)),
     "text": lambda session, sku: session.execute(text(f"update {Item.__tablename__} set stock = 0 where false")),
+    "comment": lambda session, sku: session.execute(text(f"-- sell\ndelete from {Item.__tablename__} where false")),
+    "with": lambda session, sku: session.execute(
+        text(f"with x as (select 1) update {Item.__tablename__} as i set stock = 0 where false")
+    ),
+    "connection": lambda session, sku: session.connection().execute(
+        update(Item).where(Item.sku == sku).values(stock=0)
+    ),
+    "bulk": lambda session, sku: session.bulk_update_mappings(Item, [{"sku": sku, "stock": 0}]),
 }
 
 
@@ -274,6 +283,53 @@ def test_safe_uses_are_allowed(locks, session, sku):
         session.commit()
 
 
+def test_statements_that_leave_nothing_to_commit_are_allowed(locks, engine, session, sku):
+    with locks.lock("stock"):
+        item = session.get(Item, sku, with_for_update=True)
+        item.stock = item.stock
+        session.flush()
+        with pytest.raises(IntegrityError), session.begin_nested():
+            session.execute(insert(Item).values(sku=sku, stock=1))
+    session.rollback()
+    autocommit = {"isolation_level": "AUTOCOMMIT"}
+    for bind in engine.execution_options(**autocommit), create_engine(engine.url, poolclass=NullPool, **autocommit):
+        with Session(bind) as immediate, locks.lock("stock"):
+            WRITES["update"](immediate, sku)
+
+
+def test_object_that_outlasts_the_commit_must_be_refreshed(engine, sku):
+    """With expire_on_commit=False, which is usual for an AsyncSession, a second query returns the cached values."""
+    async_engine = create_async_engine(engine.url, poolclass=NullPool)
+    locks = AsyncFakeClient()
+
+    async def buy(refreshes):
+        async with AsyncSession(async_engine, expire_on_commit=False) as session:
+            item = await session.get(Item, sku)
+            await session.commit()
+            async with locks.lock("stock"):
+                if refreshes:
+                    await session.refresh(item)
+                sold = sell(await session.scalar(select(Item).where(Item.sku == sku)))
+                await session.commit()
+                item.stock += 0  # it stays fresh
+            return sold
+
+    async def buyers(refreshes):
+        return await asyncio.gather(*(buy(refreshes) for _ in range(BUYERS)), return_exceptions=True)
+
+    assert_refused(asyncio.run(buyers(refreshes=False)), r"this Item was loaded before lock 'stock'.*refresh\(\)")
+    assert sorted(asyncio.run(buyers(refreshes=True))) == [False] * (BUYERS - 1) + [True]
+    assert stock_of(engine, sku) == 0
+
+
+def test_object_that_is_loaded_under_the_lock_needs_no_refresh(locks, engine, sku):
+    with Session(engine, expire_on_commit=False) as session, locks.lock("stock"):
+        item = session.get(Item, sku)
+        session.commit()
+        assert sell(item)
+        session.commit()
+
+
 def test_test_suite_that_wraps_each_test_in_a_transaction(locks, engine, sku):
     with engine.connect() as connection, connection.begin() as outer:
         with Session(connection, join_transaction_mode="create_savepoint") as session:
@@ -317,7 +373,7 @@ def test_refusal_inside_once_does_not_repeat_the_payment(locks, session, sku):
         payments.append(1)
         sell(session.get(Item, sku))
 
-    with pytest.raises(RuntimeError, match=UNCOMMITTED):
+    with pytest.raises(RuntimeError, match=UNCOMMITTED + ".*forget the key"):
         locks.once("payment", pay)
     with pytest.raises(holdfast.ConflictError):
         locks.once("payment", pay)

@@ -103,8 +103,12 @@ func findLossInMap(original, decoded reflect.Value) error {
 			if err := findLoss(value, counterpart); err != nil {
 				return err
 			}
-		case key.Kind() == reflect.String: // any other key, such as a time, need not be identical to its copy
+		case key.Kind() == reflect.String:
 			return lossError(key.Type())
+		default: // any other key, such as a time, need not be identical to its copy
+			if err := findLossInOwnCopy(value); err != nil {
+				return err
+			}
 		}
 	}
 	return nil
@@ -140,6 +144,15 @@ func findLossInInterface(original, decoded reflect.Value) error {
 		return err
 	}
 	if err := findRounding(encoded); err != nil {
+		return err
+	}
+	return findLossInOwnCopy(original)
+}
+
+// findLossInOwnCopy is findLoss for a value that has no counterpart of its type in the copy of the whole result.
+func findLossInOwnCopy(original reflect.Value) error {
+	encoded, err := json.Marshal(original.Interface())
+	if err != nil {
 		return err
 	}
 	typed := reflect.New(original.Type())

@@ -103,6 +103,8 @@ func TestAwkwardResults(t *testing.T) {
 		"binary keys that collide":  lossy(map[string]int{"\xff": 1, "\ufffd": 2}),
 		"embedded time":             lossy(stamped{time.Unix(1, 0), true}),
 		"shadowed field":            lossy(shadowing{payment{ID: "7"}, 1}),
+		"field under a time key":    lossy(map[time.Time]payment{time.Now(): declined}),
+		"decoder that panics":       lossy(struct{ *big.Int }{big.NewInt(7)}),
 		"no decoder":                lossy(writeOnly{5}),
 
 		"zero unexported field":     replayable(payment{ID: "7"}),

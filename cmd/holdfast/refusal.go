@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/holdfast-go/holdfast/cmd/internal/overwrite"
 	"github.com/holdfast-go/holdfast/cmd/internal/supervise"
@@ -19,7 +20,7 @@ func checkOutput() error {
 		return nil
 	}
 	return fmt.Errorf("each skip of this job would empty %s; move the redirection into the command, as in "+
-		"holdfast cron NAME -- sh -c 'COMMAND > FILE', or for a log, use >> or add 2>&1", printable(file))
+		"holdfast cron NAME -- sh -c 'COMMAND > FILE', or for a log, use >>", printable(file))
 }
 
 // recordRefusal adds a failed run to the job's record if err will recur at every start, because nobody reads the output
@@ -37,5 +38,6 @@ func (a *app) recordRefusal(o *cronOptions, err error) {
 		return // the refusal matters more
 	}
 	defer c.disconnect()
-	jobs.New(c.Client, nil).RecordRefusal(a.ctx, o.names[0], o.expect, errors.New(failure.Text))
+	reason, _, _ := strings.Cut(failure.Text, "\nsee ") // without the pointer to --help
+	jobs.New(c.Client, nil).RecordRefusal(a.ctx, o.names[0], o.expect, errors.New(reason))
 }

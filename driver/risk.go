@@ -44,6 +44,7 @@ func (i *Info) CheckUnrenewed(ttl time.Duration) error {
 	}
 	return LostLocks.Refusal(fmt.Sprintf("Nothing renews this lock, and its TTL of %v exceeds the grace period of %v, "+
 		"so a crash of the server would give it two holders. Use a lock that is renewed, or a TTL of up to %[2]v. "+
-		"To keep this TTL, %[3]s; or put grace=%[1]v in the store URL of every client and daemon.",
+		"To keep this TTL, %[3]s; or put grace=%[1]v in the store URL of every client and daemon, which stops all "+
+		"locks for that long after each restart.",
 		ttl, i.Grace, i.Volatile))
 }

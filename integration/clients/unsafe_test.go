@@ -33,16 +33,22 @@ func bareURLIsSafeOrRefused(s *scenario) {
 	d.enter("once", s.key, withDefaultTTL, fields{"wait_ms": 20_000}) // less than a full pause
 	d.call(success, "return", fields{"result": "receipt"})
 
-	s.use(d, s.startStockRedis("--maxmemory", "100mb", "--maxmemory-policy", "volatile-lru").URL())
+	expectRefusedJob := func(store, remedy string) {
+		s.expectRemedy(d.call("rejected", "run_job", s.lock, daily), remedy)
+		if record := string(s.cli(nil, 1, "jobs", "--store", store, "--exit-code")); !strings.Contains(record, "failing") {
+			s.Errorf("the job that needs %s is not failing:\n%s", remedy, record)
+		}
+	}
+	evicting := s.startStockRedis("--maxmemory", "100mb", "--maxmemory-policy", "volatile-lru",
+		"--appendonly", "yes", "--appendfsync", "always").URL()
+	s.use(d, evicting)
 	s.expectRemedy(d.call("rejected", "acquire", s.lock), "accept=lost-locks")
+	expectRefusedJob(evicting, "accept=lost-locks")
 
 	stock := s.startStockRedis().URL()
 	s.use(d, stock)
 	s.expectRemedy(d.call("rejected", "once", s.key), "accept=lost-results")
-	s.expectRemedy(d.call("rejected", "run_job", s.lock, daily), "accept=lost-results")
-	if record := string(s.cli(nil, 1, "jobs", "--store", stock, "--exit-code")); !strings.Contains(record, "failing") {
-		s.Errorf("the refused job is not failing:\n%s", record)
-	}
+	expectRefusedJob(stock, "accept=lost-results")
 	paused := d.call("unavailable", "acquire", s.lock, withDefaultTTL, fields{"wait_ms": 1000})
 	s.equal("outage", paused.Outage, false)
 	logs := strings.Join(d.call(success, "logs").Logs, "\n")

@@ -133,6 +133,8 @@ func (c *call) attempt(ctx context.Context) (done event, err error) {
 
 	b, err := c.prepare(ctx)
 	switch {
+	case errors.Is(err, holdfast.ErrUnsafe) && r.isJob():
+		c.client.recordUnsafeStore(ctx, r, err)
 	case err != nil:
 	case r.Op == "once":
 		done, err = c.once(ctx, b)

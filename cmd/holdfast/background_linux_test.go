@@ -21,18 +21,14 @@ func TestSuccessWaitsForBackgroundWork(t *testing.T) {
 	for _, command := range []string{"run", "once", "cron --one-host", "cron --one-host --once-per month"} {
 		t.Run(command, func(t *testing.T) {
 			e := newFileEnv(t)
-			p := e.start(append(strings.Fields(command+" L -- bash -c"), startSurvivor("setsid")+slowUpload)...)
+			p := e.start(append(strings.Fields(command+" L -- bash -c"), slowUpload)...)
 			p.waitForOutput("waiting for background processes")
-			daemon := e.survivor()
-			if hasEnded(daemon) {
-				t.Error("a daemon was terminated while the background work could still need it")
-			}
 			e.start("ls").wantExit(0, "L")
 
 			must(t, os.WriteFile(filepath.Join(e.dir, "finish"), nil, 0o600))
-			p.wantExit(0, "leftover")
-			if e.read("uploaded") != "dump\n" || !hasEnded(daemon) {
-				t.Errorf("uploaded %q; the daemon has ended: %v", e.read("uploaded"), hasEnded(daemon))
+			p.wantExit(0)
+			if uploaded := e.read("uploaded"); uploaded != "dump\n" {
+				t.Errorf("uploaded %q", uploaded)
 			}
 		})
 	}

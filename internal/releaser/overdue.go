@@ -23,7 +23,7 @@ const (
 func (r *Releaser) keepOverdue(c *cleanup) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	answered := c.repeats > 0
+	answered := c.repeatAt != 0
 	if !c.abandoned || answered || r.closing || len(r.overdue) >= maxSpeculativeReleases {
 		return false
 	}

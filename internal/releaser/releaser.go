@@ -23,12 +23,18 @@ const (
 	// releaseAttemptTimeout allows for a release that takes several requests over a slow network.
 	releaseAttemptTimeout = 4 * driver.RequestTimeout
 
-	releaseRetryDelay  = 200 * time.Millisecond
-	releaseRepeatDelay = time.Second
+	releaseRetryDelay = 200 * time.Millisecond
 
-	// unansweredRepeats is how often the cleanup of a request that got no response is repeated. The delay doubles each
-	// time, so the last one comes after 7 s, by when the request has timed out.
-	unansweredRepeats = 3
+	// transitTime is how long the request of a call that its caller has cut short usually takes to reach the server.
+	transitTime = 100 * time.Millisecond
+)
+
+// These are the delays between a release that the store has answered and each of its repetitions.
+var (
+	usualRepeats = []time.Duration{time.Second}
+
+	// The last of these comes after 7 s, by when the request has timed out.
+	unansweredRepeats = []time.Duration{transitTime, time.Second - transitTime, 2 * time.Second, 4 * time.Second}
 )
 
 // Releaser releases holds and queue entries in the background, with a fixed number of goroutines. Use it to clean up
@@ -36,8 +42,8 @@ const (
 //
 // While the store is unavailable, the Releaser retries each release for up to one TTL, or for longer after
 // [Releaser.Abandon]. It repeats a successful release after a second, because an Acquire that was still in flight may
-// reach the server after the first one. If that Acquire got no response, it repeats the release after 3 and 7 seconds
-// too. The owner must therefore not be used again.
+// reach the server after the first one. If that Acquire got no response, it repeats the release after 0.1, 3 and 7
+// seconds too. The owner must therefore not be used again.
 //
 // When it gives up on a release, it calls [driver.Store.Release] with a canceled context, so that the driver can free
 // its local state and stop keeping the entry alive.
@@ -65,9 +71,8 @@ type cleanup struct {
 	hold        *driver.Hold
 	keepUntil   driver.Instant // when a delayed release should free the lock
 	giveUpAt    driver.Instant
-	repeatAt    driver.Instant // 0 until the store has responded once
-	repeats     int            // how many have been scheduled
-	maxRepeats  int
+	repeatAt    driver.Instant  // 0 until the store has responded once
+	repeats     []time.Duration // the delays of the repetitions that are still to be scheduled
 	speculative bool
 	abandoned   bool // it follows a failed acquire
 }
@@ -117,7 +122,7 @@ func (r *Releaser) Abandon(request *driver.Request, h *driver.Hold, err error) {
 	c.abandoned = true
 	c.speculative = errors.Is(err, driver.ErrUnavailable)
 	if unanswered {
-		c.maxRepeats = unansweredRepeats
+		c.repeats = unansweredRepeats
 	}
 	r.enqueue(c)
 }
@@ -125,7 +130,7 @@ func (r *Releaser) Abandon(request *driver.Request, h *driver.Hold, err error) {
 func newCleanup(h *driver.Hold, delay time.Duration) *cleanup {
 	now := driver.Now()
 	giveUpAt := now.Add(max(h.TTL, driver.RequestTimeout))
-	return &cleanup{hold: h, keepUntil: now.Add(delay), giveUpAt: giveUpAt, maxRepeats: 1}
+	return &cleanup{hold: h, keepUntil: now.Add(delay), giveUpAt: giveUpAt, repeats: usualRepeats}
 }
 
 // enqueue adds a release to its queue, or schedules its repetition.
@@ -165,9 +170,11 @@ func (r *Releaser) schedule(c *cleanup) {
 func (r *Releaser) dispatch() {
 	for len(r.repeats) > 0 && (r.closing || r.repeats[0].repeatAt <= driver.Now()) {
 		c := r.repeats.pop()
-		c.repeatAt = min(c.repeatAt, driver.Now())
+		if c.repeatAt > driver.Now().Add(transitTime) { // Close waits for no later one
+			c.repeatAt = driver.Now()
+		}
 		if r.closing {
-			c.maxRepeats = 0 // more releases in quick succession would not help
+			c.repeats = nil // more releases in quick succession would not help
 		}
 		r.speculative.push(c)
 	}
@@ -188,6 +195,9 @@ func (r *Releaser) dispatch() {
 // work performs releases until none is ready.
 func (r *Releaser) work() {
 	for c := r.next(); c != nil; c = r.next() {
+		if early := c.repeatAt.Sub(driver.Now()); early > 0 { // only during Close
+			retry.Sleep(r.ctx, early)
+		}
 		if r.ctx.Err() != nil || driver.Now() >= c.giveUpAt {
 			if kept := r.keepOverdue(c); !kept {
 				r.giveUp(c)
@@ -213,11 +223,11 @@ func (r *Releaser) attempt(ctx context.Context, c *cleanup, deadline driver.Inst
 
 // repeatLater schedules the next repetition of a release that the store has answered, if one is left.
 func (r *Releaser) repeatLater(c *cleanup) {
-	if c.repeats >= c.maxRepeats {
+	if len(c.repeats) == 0 {
 		return
 	}
-	c.repeatAt = driver.Now().Add(releaseRepeatDelay << c.repeats)
-	c.repeats++
+	c.repeatAt = driver.Now().Add(c.repeats[0])
+	c.repeats = c.repeats[1:]
 	c.giveUpAt = max(c.giveUpAt, c.repeatAt.Add(driver.RequestTimeout))
 	c.speculative = true
 	r.enqueue(c)
@@ -247,8 +257,8 @@ func (r *Releaser) giveUp(c *cleanup) {
 	_ = r.release(ctx, c)
 }
 
-// Close waits for pending releases, and gives up on them when ctx is done. Release and Abandon must not be called
-// after Close.
+// Close waits for pending releases, and gives up on them when ctx is done. It repeats each release only once: when
+// that is due if it is within 100 ms, and otherwise at once. Release and Abandon must not be called after Close.
 func (r *Releaser) Close(ctx context.Context) {
 	r.mu.Lock()
 	r.closing = true

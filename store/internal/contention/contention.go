@@ -31,20 +31,31 @@ type Predictor struct {
 	// Forced predicts no contention, whatever has happened. Tests set it before the first call.
 	Forced bool
 
-	until [1024]atomic.Int64 // an Instant or 0, by the hash of the name
+	notes [1024]atomic.Pointer[note] // by the hash of the name; a newer note replaces an older one
 }
 
-func (p *Predictor) slot(name string) *atomic.Int64 {
-	return &p.until[maphash.String(seed, name)%uint64(len(p.until))]
+// A note says that one lock is contended. It must not apply to the other locks of its slot, or a few thousand contended
+// locks would make every lock count as contended.
+type note struct {
+	hash  uint64 // of the lock's name
+	until driver.Instant
+}
+
+func (p *Predictor) slot(hash uint64) *atomic.Pointer[note] {
+	return &p.notes[hash%uint64(len(p.notes))]
 }
 
 // Note records that the named lock is contended, or that a short request for it has failed.
-func (p *Predictor) Note(name string) { p.slot(name).Store(int64(driver.Now().Add(memory))) }
+func (p *Predictor) Note(name string) {
+	hash := maphash.String(seed, name)
+	p.slot(hash).Store(&note{hash, driver.Now().Add(memory)})
+}
 
 // Free reports whether to ask for the named lock with a short request.
 func (p *Predictor) Free(name string) bool {
-	until := driver.Instant(p.slot(name).Load())
-	return until == 0 || driver.Now() >= until || p.Forced
+	hash := maphash.String(seed, name)
+	n := p.slot(hash).Load()
+	return n == nil || n.hash != hash || driver.Now() >= n.until || p.Forced
 }
 
 // Alone reports whether to release h with a short request, which needs its token.

@@ -7,7 +7,6 @@ import (
 	"runtime"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
 )
@@ -15,8 +14,6 @@ import (
 // MaxSize is the largest number of operations in a batch. It is below etcd's default limit of 128 per transaction,
 // which also has to cover the operations nested in each.
 const MaxSize = 100
-
-const gracePeriod = 100 * time.Millisecond
 
 // Send applies ops atomically and returns one result per operation. If the server rejects a batch because of one of
 // its operations, Send returns nil, nil, and each operation is then sent separately.
@@ -46,14 +43,9 @@ type batch[Op, Result any] struct {
 // Do sends op and returns its result. If other calls are in progress, op may share a request with operations that
 // have different keys. All callers must pass an equivalent send function.
 //
-// When ctx is done, Do waits another 100 ms for the response, so that the caller's cleanup does not overtake op. If
-// there is still no response, it returns an error and op may remain in flight.
+// When ctx is done, Do returns an error, and op may remain in flight.
 func (g *Group[Op, Result]) Do(ctx context.Context, key string, op Op, send Send[Op, Result]) (Result, error) {
 	var zero Result
-	graceCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	defer cancel()
-	defer context.AfterFunc(ctx, func() { time.AfterFunc(gracePeriod, cancel) })()
-
 	callers := g.callers.Add(1)
 	defer g.callers.Add(-1)
 	if callers > 1 {
@@ -61,7 +53,7 @@ func (g *Group[Op, Result]) Do(ctx context.Context, key string, op Op, send Send
 		defer g.leave(b)
 		select {
 		case <-b.done:
-		case <-graceCtx.Done():
+		case <-ctx.Done():
 			return zero, fmt.Errorf("%w: no response from etcd", driver.ErrUnavailable)
 		}
 		if b.err != nil {
@@ -71,7 +63,7 @@ func (g *Group[Op, Result]) Do(ctx context.Context, key string, op Op, send Send
 			return b.results[i], nil
 		}
 	}
-	results, err := send(graceCtx, []Op{op})
+	results, err := send(ctx, []Op{op})
 	if err != nil {
 		return zero, err
 	}

@@ -15,7 +15,6 @@ import (
 	"github.com/holdfast-go/holdfast/store/etcdlock/internal/batch"
 )
 
-// Each context is done before its response arrives, but the response falls within the grace period.
 func TestConcurrentRequests(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -37,9 +36,7 @@ func TestConcurrentRequests(t *testing.T) {
 		var wg sync.WaitGroup
 		for _, write := range []string{"a 1", "a 2", "a 3", "b 1", "b 2", "c rejected", "d 1"} {
 			wg.Go(func() {
-				ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
-				defer cancel()
-				result, err := group.Do(ctx, write[:1], write, send)
+				result, err := group.Do(t.Context(), write[:1], write, send)
 				if result != write || err != nil {
 					t.Errorf("Do(%q) = %q, %v", write, result, err)
 				}
@@ -69,8 +66,8 @@ func TestUnresponsiveServer(t *testing.T) {
 			})
 		}
 		wg.Wait()
-		if elapsed := time.Since(start); elapsed != 1100*time.Millisecond {
-			t.Errorf("Do returned after %v, want 1.1s", elapsed)
+		if elapsed := time.Since(start); elapsed != time.Second {
+			t.Errorf("Do returned after %v, want 1s", elapsed)
 		}
 	})
 }

@@ -237,11 +237,16 @@ func (t *test) wantLost(what string, err error) {
 // acquireAsync waits for a lock in the background. The channel receives the hold, or nil if the wait fails or ctx is
 // done.
 func (t *test) acquireAsync(ctx context.Context, c *client, name string, limit int) <-chan *driver.Hold {
+	return t.requestAsync(ctx, c, c.request(t.prefix+name, limit, true))
+}
+
+// requestAsync is like acquireAsync for a given request.
+func (t *test) requestAsync(ctx context.Context, c *client, r *driver.Request) <-chan *driver.Hold {
 	granted := make(chan *driver.Hold, 1)
 	t.Go(func() {
-		h, err := c.acquire(ctx, c.request(t.prefix+name, limit, true))
+		h, err := c.acquire(ctx, r)
 		if err != nil && ctx.Err() == nil {
-			t.Errorf("Acquire %q: %v", name, err)
+			t.Errorf("Acquire %q: %v", r.Name, err)
 		}
 		granted <- h
 	})

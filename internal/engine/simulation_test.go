@@ -54,7 +54,12 @@ const (
 	breakableName = "c"
 )
 
-var simulatedNames = []string{"a", "b", breakableName}
+var (
+	simulatedNames = []string{"a", "b", breakableName}
+
+	// Only sets use the names that sort first and last, so a miss usually has a free lock on either side.
+	setNames = []string{"0", "1", "a", "b", "y", "z"}
+)
 
 type simulation struct {
 	*oracle
@@ -211,11 +216,11 @@ func (w *worker) run() {
 			w.cancelAtNextRelease(name, cancel)
 		}
 		switch w.random.IntN(12) {
-		case 0:
+		case 0, 1:
 			w.acquireAll(ctx)
-		case 1:
-			w.runOnce(ctx)
 		case 2:
+			w.runOnce(ctx)
+		case 3:
 			w.breakLock(ctx)
 		default:
 			w.acquireOne(ctx, name)
@@ -385,7 +390,9 @@ func (w *worker) adopt(handle string, original *use, released *atomic.Bool) {
 func (w *worker) acquireAll(ctx context.Context) {
 	c, p := w.clients[w.index], w.newPlan()
 	start := time.Now()
-	leases, err := c.AcquireAll(ctx, []string{"b", "a"}, p.opts...)
+	names := slices.Clone(setNames)
+	w.random.Shuffle(len(names), func(i, j int) { names[i], names[j] = names[j], names[i] })
+	leases, err := c.AcquireAll(ctx, names[:2+w.random.IntN(4)], p.opts...)
 	if err != nil {
 		w.checkError(ctx, "a", err)
 		return
@@ -461,7 +468,7 @@ func newOracle(t *testing.T, kind topology) *oracle {
 	for range map[topology]int{oneServer: 1, withFallback: 2, quorumOfThree: 3}[kind] {
 		o.servers = append(o.servers, memlock.New())
 	}
-	for _, name := range simulatedNames {
+	for _, name := range slices.Concat(simulatedNames, setNames) {
 		o.locks[name] = &lockState{}
 	}
 	return o

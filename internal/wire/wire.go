@@ -14,6 +14,10 @@ const (
 	MaxRenewBody  = 512 << 10 // bytes in a RenewManyRequest
 	MaxRenewBatch = 1000      // lease IDs in a RenewManyRequest
 	MaxListLimit  = 1_000_000 // locks in a LockList
+
+	MaxSetSize = 1000     // locks in an AcquireManyRequest or a ReleaseManyRequest
+	MaxSetBody = 12 << 20 // bytes in those requests; fits the longest lease IDs, whose names may be escaped throughout
+	MaxHolding = 100      // lease IDs in AcquireOptions.Holding
 )
 
 // StoreIDHeader names the request header with the ID of the store that the caller expects. A daemon on another store

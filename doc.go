@@ -19,7 +19,7 @@
 //
 // The store keeps a lock for its time to live (TTL), and the client renews it after at most a third of that time.
 // A lease is valid until a deadline on the holder's own clock, which falls before the store can grant the lock again.
-// If no renewal succeeds by then, because the store is unreachable or the process was paused, the lease is lost and
+// If no renewal succeeds by then, because the store is unreachable or the process was frozen, the lease is lost and
 // its context is canceled.
 //
 // # Fencing

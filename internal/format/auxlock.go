@@ -25,3 +25,6 @@ func AuxLockName(name, key string) string {
 func IsAuxLock(name string) bool { return auxPattern.MatchString(name) }
 
 var auxPattern = regexp.MustCompile(auxMarker + `[0-9a-f]{32}$`)
+
+// AuxLockHead returns as much of the original name as the name of an auxiliary lock contains.
+func AuxLockHead(name string) string { return auxPattern.ReplaceAllString(name, "") }

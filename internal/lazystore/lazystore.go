@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
+	"github.com/holdfast-go/holdfast/internal/recheck"
 )
 
 // reopenInterval separates the attempts to open a store that rejects this client, so that it does not get a login for
@@ -183,6 +184,15 @@ func (l *lazyStore) Info() driver.Info {
 		return l.refused.Info()
 	}
 	return driver.Info{Name: "unavailable store", Unopened: true}
+}
+
+// Recheck implements [recheck.Store]. It opens nothing.
+func (l *lazyStore) Recheck(ctx context.Context) error {
+	err := recheck.Settings(ctx, l.refused)
+	if s := l.store.Load(); s != nil {
+		return errors.Join(err, recheck.Settings(ctx, *s))
+	}
+	return err
 }
 
 func (l *lazyStore) Close() error {

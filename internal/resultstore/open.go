@@ -81,7 +81,8 @@ func (s *SQL) detectServer(ctx context.Context) error {
 		return s.trackStandbys(ctx)
 	}
 	var maxPacket int
-	err = s.db.QueryRowContext(ctx, "SELECT @@autocommit, @@max_allowed_packet").Scan(&s.autocommit, &maxPacket)
+	err = s.db.QueryRowContext(ctx, "SELECT @@autocommit, @@max_allowed_packet, NOT "+logsStatements).
+		Scan(&s.autocommit, &maxPacket, &s.guardsWrites)
 	s.dialect = mysqlDialect
 	s.maxValueSize = min(MaxSize, maxPacket/2-2*driver.MaxNameLen) // escaping can double the size of the arguments
 	return err

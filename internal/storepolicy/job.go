@@ -15,6 +15,6 @@ func CheckJobMinimum(info driver.Info, name string, minimum time.Duration) error
 	}
 	return fmt.Errorf("job %.200q: %w: the store (%s) cannot keep the minimum hold time of %v after this process has "+
 		"exited, so another could repeat the job; start it with \"holdfast cron\", which waits out the minimum, or "+
-		"connect through a daemon, or use a store such as Redis or PostgreSQL without a fallback",
+		"use a store such as Redis or PostgreSQL without a fallback",
 		name, driver.ErrUnsupported, info.Name, minimum)
 }

@@ -142,6 +142,7 @@ func TestWhatIsSynced(t *testing.T) {
 		for _, isBound := range []bool{true, false} {
 			s := openStore(t, t.TempDir())
 			s.info.ConnectionBound = isBound
+			s.checkOwner()
 			c := storetest.NewClient(t, s, nil)
 			synced.Store(false)
 			storetest.Must(t, test.use(c))

@@ -33,7 +33,6 @@ func ExampleNew() {
 		log.Fatal(err)
 	}
 	client := memcache.NewFromSelector(&servers)
-	client.MaxIdleConns = 64
 
 	store, err := memcachelock.New(client, &servers)
 	if err != nil {

@@ -283,3 +283,17 @@ func TestConnectionLimitIsRefusal(t *testing.T) {
 	}
 	crowds.Wait()
 }
+
+// The timeout of an application's client is meant for its cache, and is only 500 ms by default.
+func TestBriefStallIsNoOutageOnOwnClient(t *testing.T) {
+	t.Parallel()
+	checked := []memcachelock.Option{memcachelock.Grace(0)}
+	unchecked := []memcachelock.Option{memcachelock.Grace(0), memcachelock.AcceptLostLocks()}
+	for _, opts := range [][]memcachelock.Option{checked, unchecked} {
+		s := start(t)
+		store := onOwnClient(t, s.Addr(), opts...)
+		time.AfterFunc(memcache.DefaultTimeout+200*time.Millisecond, s.Pause())
+		_, err := store.Acquire(t.Context(), storetest.Request("job", time.Minute))
+		storetest.Must(t, err)
+	}
+}

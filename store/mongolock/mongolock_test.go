@@ -17,7 +17,7 @@ func TestRouterIsPolledAndWarnedAbout(t *testing.T) {
 	if s.streams || !s.replicated {
 		t.Errorf("streams = %v, replicated = %v; want polling with linearizable reads", s.streams, s.replicated)
 	}
-	if len(s.info.Warnings) != 1 || !strings.Contains(s.info.Warnings[0], "clock") {
-		t.Errorf("Warnings = %q, want one about the routers' clocks", s.info.Warnings)
+	if len(s.Info().Warnings) != 1 || !strings.Contains(s.Info().Warnings[0], "clock") {
+		t.Errorf("Warnings = %q, want one about the routers' clocks", s.Info().Warnings)
 	}
 }

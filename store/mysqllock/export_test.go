@@ -35,7 +35,7 @@ func WaitsBriefly(ctx context.Context, s driver.Store) (brief bool) {
 	ctx, cancel := context.WithTimeout(ctx, openTimeout)
 	defer cancel()
 	_ = d.withConn(ctx, func(ctx context.Context, conn *sql.Conn) error {
-		brief = d.openingPatience(ctx, conn, &serverConfig{}) == briefPatience
+		brief = !d.isInDoubt(ctx, conn, &serverConfig{})
 		return nil
 	})
 	return brief

@@ -91,7 +91,7 @@ func (c *config) hasPassivePartner(ctx context.Context, replica *serverConfig) b
 	found := make(chan bool, len(addrs))
 	for _, addr := range addrs {
 		go func() {
-			err := c.visit(ctx, addr, func(conn *sql.Conn, other *serverConfig) error {
+			err := c.visit(ctx, addr, nil, func(conn *sql.Conn, other *serverConfig) error {
 				other.readReplication(ctx, conn)
 				if !replica.follows(other) || !other.follows(replica) {
 					return nil

@@ -3,13 +3,11 @@
 package pglock_test
 
 import (
-	"context"
 	"fmt"
 	"strings"
 	"sync"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
@@ -50,21 +48,19 @@ func TestGrantWaitsForStandbyDespiteLocalCommits(t *testing.T) {
 func TestHeldLockOnSlowLinkIsNoOutage(t *testing.T) {
 	t.Parallel()
 	s := startServer(t)
-	relay := storetest.NewRelay(t, s.Addr())
-	url := strings.Replace(s.URL(), s.Addr(), relay.Addr(), 1)
-	alone, inCrowd, rival := openStore(t, url), openStore(t, url), openStore(t, s.URL())
-	pglock.ForceBatches(inCrowd)
+	rival := openStore(t, s.URL())
 	storetest.Acquire(t, rival, newRequest("warm"))
-	storetest.Acquire(t, rival, newRequest("held"))
-	for _, store := range []driver.Store{alone, inCrowd} { // this prepares the statements
-		_, err := store.Acquire(t.Context(), newRequest("warm"))
+	storetest.Acquire(t, rival, newRequest("orders/7"))
+	for inCrowd, want := range map[bool]error{false: driver.ErrHeld, true: driver.ErrRefused} {
+		relay := storetest.NewRelay(t, s.Addr())
+		ctx := storetest.InterruptSecondRequest(t, relay, "orders/7")
+		store := openStore(t, strings.Replace(s.URL(), s.Addr(), relay.Addr(), 1))
+		if inCrowd {
+			pglock.ForceBatches(store)
+		}
+		_, err := store.Acquire(t.Context(), newRequest("warm")) // this prepares the statements
 		storetest.WantError(t, "Acquire", err, driver.ErrHeld)
-	}
-	relay.SetLatency(600 * time.Millisecond)
-	for store, want := range map[driver.Store]error{alone: driver.ErrHeld, inCrowd: driver.ErrRefused} {
-		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
-		_, err := store.Acquire(ctx, newRequest("held"))
-		cancel()
+		_, err = store.Acquire(ctx, newRequest("orders/7"))
 		storetest.WantError(t, "Acquire", err, want)
 	}
 }

@@ -3,7 +3,6 @@
 package redislock_test
 
 import (
-	"context"
 	"fmt"
 	"hash/crc32"
 	"strings"
@@ -88,12 +87,10 @@ func TestHeldLockOnSlowLinkIsNoOutage(t *testing.T) {
 	t.Parallel()
 	server := startServer(t)
 	relay := storetest.NewRelay(t, server.Addr())
-	storetest.Acquire(t, mustOpen(t, server.URL()), storetest.Request("held", time.Minute))
+	ctx := storetest.InterruptSecondRequest(t, relay, "orders/7")
+	storetest.Acquire(t, mustOpen(t, server.URL()), storetest.Request("orders/7", time.Minute))
 	s := mustOpen(t, batched+strings.Replace(server.URL(), server.Addr(), relay.Addr(), 1))
 	mustAcquire(t, s, "a") // this loads the script
-	relay.SetLatency(600 * time.Millisecond)
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
-	defer cancel()
-	_, err := s.Acquire(ctx, storetest.Request("held", time.Minute))
+	_, err := s.Acquire(ctx, storetest.Request("orders/7", time.Minute))
 	wantError(t, "Acquire", err, driver.ErrRefused)
 }

@@ -10,10 +10,9 @@ import (
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
 )
 
+// The crowds keep retrying, which takes much CPU time under the race detector. This test therefore runs alone, with
+// one refusal at a time. A client that gets no CPU time cannot tell its server from one that is down.
 func TestRefusalInCrowdIsNoOutage(t *testing.T) {
-	t.Parallel()
-	var refusals idleGroup
-	defer refusals.wait()
 	for name, test := range map[string]struct {
 		command string
 		want    error
@@ -23,7 +22,7 @@ func TestRefusalInCrowdIsNoOutage(t *testing.T) {
 		"RevokedPermission": {"ACL SETUSER default -@scripting", driver.ErrDenied},
 		"Flushed":           {"FLUSHDB", driver.ErrPaused},
 	} {
-		refusals.run(t, name, func(t *testing.T) {
+		t.Run(name, func(t *testing.T) {
 			server := startServer(t)
 			stores := map[string]driver.Store{"own rueidis": onOwnClient(t, server.URL())}
 			for client, prefix := range clientPrefixes {

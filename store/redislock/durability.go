@@ -3,6 +3,8 @@ package redislock
 import (
 	"context"
 	"strings"
+
+	"github.com/holdfast-go/holdfast/driver"
 )
 
 // isDurable reports whether the server is known to flush every write to its own disk before it replies.
@@ -23,7 +25,7 @@ func (info serverInfo) durabilityRemedy() string {
 	case strings.HasPrefix(info["os"], "Amazon MemoryDB"): // its transaction log takes the place of the file
 		return ""
 	case info.isElastiCache():
-		return "give the ElastiCache cluster replicas and synchronous durability"
+		return "make sure that the ElastiCache cluster has a replica and synchronous durability"
 	case info["aof_enabled"] != "1":
 		return "start Redis with --appendonly yes --appendfsync always (if it has locks or other data, first set both " +
 			"with CONFIG SET and wait for the rewrite to finish, or it restarts empty)"
@@ -40,10 +42,31 @@ func (info serverInfo) lossOfResults() string {
 		return ""
 	}
 	if info.isElastiCache() {
-		remedy += ", which a client cannot see, and then add accept=lost-results to say so"
+		remedy += ". Holdfast cannot see the durability, so you need accept=lost-results even then"
 	}
 	return "A crash of the server or its host can lose the stored results of once and of jobs, so that " +
 		"completed work runs again. To prevent that, " + remedy + "."
+}
+
+// eviction returns the harm of the server's eviction policy, with the remedy, or "" if the server evicts nothing.
+func (info serverInfo) eviction() string {
+	if !info.evicts() {
+		return ""
+	}
+	return "With maxmemory-policy " + info["maxmemory_policy"] + ", the server evicts locks and idempotency results " +
+		"when it runs out of memory, which can give two holders and repeat completed work. " +
+		"Set maxmemory-policy noeviction."
+}
+
+// runRefusal returns why no new run may begin on the server, or nil.
+func (info serverInfo) runRefusal() error {
+	if reason := info.eviction(); reason != "" {
+		return driver.LostLocks.Refusal(reason)
+	}
+	if reason := info.lossOfResults(); reason != "" {
+		return driver.LostResults.Refusal(reason)
+	}
+	return nil
 }
 
 // volatility returns the value of [driver.Info.Volatile].
@@ -52,7 +75,7 @@ func (info serverInfo) volatility() string {
 		return "" // the service promotes a replica instead of restarting the primary
 	}
 	if remedy := info.durabilityRemedy(); remedy != "" {
-		return remedy + ", and then restart the daemons or applications"
+		return remedy + ", and then restart any program that uses a Holdfast library"
 	}
 	return ""
 }

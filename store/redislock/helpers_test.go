@@ -76,12 +76,12 @@ func (s goRedisStore) Results(ctx context.Context) (driver.ResultStore, error) {
 
 func (s goRedisStore) Close() error { return errors.Join(s.Store.Close(), s.client.Close()) }
 
-// documentedUser creates a user with the permissions listed in docs/stores/redis.md.
+// documentedUser creates a user with the permissions listed in docs/stores/redis-reference.md.
 var documentedUser = strings.Fields("--user locker on >p@ss resetchannels " + documentedRules("locker"))
 
-// documentedRules returns the ACL rules that docs/stores/redis.md gives to a user.
+// documentedRules returns the ACL rules that docs/stores/redis-reference.md gives to a user.
 func documentedRules(user string) string {
-	page, err := os.ReadFile("../../docs/stores/redis.md")
+	page, err := os.ReadFile("../../docs/stores/redis-reference.md")
 	if err != nil {
 		panic(err)
 	}

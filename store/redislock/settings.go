@@ -1,6 +1,7 @@
 package redislock
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -46,6 +47,18 @@ func (s *store) examine(ctx context.Context) (serverInfo, error) {
 	s.updateInfo()
 	return info, nil
 }
+
+// examineWithScript is like examine, and adds what only a script can find out, on the shard of the named lock.
+func (s *store) examineWithScript(ctx context.Context, name string) error {
+	return s.gateFor(name).Do(ctx, func(ctx context.Context) error {
+		_, err := s.examine(ctx)
+		status := s.runScript(ctx, s.client, statusScript, statusScript.keyCommand(listScript.command(name)[firstKey]))
+		return cmp.Or(firstError(status...), err) // only a command with a key can tell a full Cluster from an outage
+	})
+}
+
+// Recheck implements recheck.Store.
+func (s *store) Recheck(ctx context.Context) error { return s.examineWithScript(ctx, "check") }
 
 // slowNodePatience is how long the other primaries of a Cluster have to describe themselves once the first has done so.
 const slowNodePatience = 500 * time.Millisecond

@@ -3,12 +3,15 @@ package main
 import (
 	"context"
 	"errors"
+	"net/http"
 	"slices"
 	"strings"
 	"syscall"
 
 	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/cmd/internal/accesstoken"
 	"github.com/holdfast-go/holdfast/cmd/internal/supervise"
+	"github.com/holdfast-go/holdfast/internal/wire"
 )
 
 // Exit codes, in the range used by sysexits.h. Package supervise adds 70, 126 and 127.
@@ -58,6 +61,9 @@ func classify(err error) *message {
 		return &message{Exit: e.Status, Event: "command", Text: e.Text}
 	}
 	text := errorText(err)
+	if problem, ok := errors.AsType[*wire.Problem](err); ok && problem.Status == http.StatusUnauthorized {
+		text += "; set " + accesstoken.Variable + " to a valid token, unless the store's URL has one"
+	}
 	switch {
 	case errors.Is(err, holdfast.ErrInvalid), errors.Is(err, holdfast.ErrUnsupported):
 		return &message{Exit: exitUsage, Event: "usage", Text: text}

@@ -3,6 +3,7 @@
 package main
 
 import (
+	"context"
 	"crypto/sha256"
 	"encoding/json"
 	"fmt"
@@ -11,8 +12,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/holdfast-go/holdfast/driver"
 	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
+	"github.com/holdfast-go/holdfast/internal/format"
+	"github.com/holdfast-go/holdfast/internal/runrecord"
 	"github.com/holdfast-go/holdfast/jobs"
+	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/server"
 	"github.com/holdfast-go/holdfast/store/memlock"
 )
@@ -85,6 +90,7 @@ func TestJobRecordsWithPrefixedTokens(t *testing.T) {
 	as("viewer").start("jobs", "--prefix", "shop/", "report").wantExit(0, "report is ok", "(access token shop)")
 	as("viewer").start("jobs", "--retire", "shop/report").wantExit(69, "viewer")
 	as("bank").start("jobs").wantExit(0, "no job has been recorded")
+	e.start("jobs").wantExit(69, "set HOLDFAST_ACCESS_TOKEN")
 }
 
 // testCrashedJob kills a job in each environment. Doing that in step waits out all of the TTLs at once.
@@ -144,4 +150,17 @@ func TestJobsUsage(t *testing.T) {
 	e.start("cron", "--one-host", "--expect", "1d", "job", "--", "true").wantExit(64, "use 24h")
 	e.start("cron", "--one-host", "--expect", "100000h", "job", "--", "true").wantExit(64, "100000h")
 	e.start("jobs", "--retire").wantExit(64, "NAME")
+}
+
+func TestCorruptJobRecordFailsTheCheck(t *testing.T) {
+	results := once.NewMemoryStore()
+	_, err := results.CompareAndSwap(t.Context(), format.AuxLockName(runrecord.JobPrefix+"report", "job"), "",
+		`{"version":1,"name":"rep`, time.Hour)
+	storetest.Must(t, err)
+	provide := func(context.Context) (driver.ResultStore, error) { return results, nil }
+	e := serveStore(t, storetest.WithResultsFunc(memlock.New(), provide), nil)
+	e.start("jobs", "--exit-code").wantExit(1, "report", "failing", "corrupt")
+	e.start("jobs", "--exit-code", "report").wantExit(1, "report is failing: the record is corrupt")
+	e.start("jobs", "--retire", "report").wantExit(0)
+	e.start("jobs", "--exit-code").wantExit(0)
 }

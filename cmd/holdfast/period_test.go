@@ -104,14 +104,14 @@ func TestOncePerRefusesBeforeAnyWork(t *testing.T) {
 }
 
 func TestGuideRetriesUntilASuccess(t *testing.T) {
-	for name, pattern := range map[string]string{
-		"crontab": `\* +/usr/local/bin/holdfast (cron .*--once-per.* --) `,
-		"CronJob": `command: \[holdfast, (cron, --once-per[^]]* --),`,
+	for name, recipe := range map[string]struct{ page, pattern string }{
+		"crontab": {"guides/cron-jobs.md", `\* +/usr/local/bin/holdfast (cron .*--once-per.* --) `},
+		"CronJob": {"reference/jobs.md", `command: \[holdfast, (cron, --once-per[^]]* --),`},
 	} {
 		t.Run(name, func(t *testing.T) {
 			e := newDaemonEnv(t)
 			edits := strings.NewReplacer(",", "", "Europe/London", storetest.MiddayZone())
-			args := edits.Replace(findInGuide(t, "cron-jobs.md", pattern))
+			args := edits.Replace(findInGuide(t, recipe.page, recipe.pattern))
 			e.start(strings.Fields(args + " false")...).wantExit(1)
 			e.start(strings.Fields(args+" echo ran")...).wantExit(0, "ran")
 			e.start(strings.Fields(args + " false")...).wantExit(0)

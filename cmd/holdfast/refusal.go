@@ -39,5 +39,5 @@ func (a *app) recordRefusal(o *cronOptions, err error) {
 	}
 	defer c.disconnect()
 	reason, _, _ := strings.Cut(failure.Text, "\nsee ") // without the pointer to --help
-	jobs.New(c.Client, nil).RecordRefusal(a.ctx, o.names[0], o.expect, errors.New(reason))
+	jobs.New(c.Client, nil).RecordRejection(a.ctx, o.names[0], o.expect, errors.New(reason))
 }

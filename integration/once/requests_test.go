@@ -60,10 +60,7 @@ func TestRequestsPerRun(t *testing.T) {
 			must(t, a.Locks.Do(t.Context(), fmt.Sprint(once.LockPrefix, i), func(context.Context) error { return nil }))
 		}
 		const forWaiting = 2
-		want := int64(5) // look up, acquire, begin, finish and release
-		if a.driver == "mysql" {
-			want += 2 // each write asks first whether the server is read-only
-		}
+		const want = 5 // look up, acquire, begin, finish and release
 		if got := counter.fewest(20, do) - forWaiting; got != want {
 			t.Errorf("a first run takes %d requests, want %d", got, want)
 		}

@@ -214,7 +214,7 @@ func (c *call) grant(ctx context.Context, b *backend, leases ...*holdfast.Lease)
 func (c *call) lock(ctx context.Context, b *backend) error {
 	leases, err := c.acquire(ctx, b.locks)
 	if c.request.Record && runrecord.IsRefusal(err) {
-		b.jobs.RecordRefusal(ctx, c.request.Name, c.request.Expect.Duration(), err)
+		b.jobs.RecordRejection(ctx, c.request.Name, c.request.Expect.Duration(), err)
 	}
 	if err != nil {
 		return err

@@ -20,5 +20,5 @@ func (c *client) recordUnsafeStore(ctx context.Context, job *request, refusal er
 		return
 	}
 	defer locks.Close() //nolint:errcheck // it holds no lock
-	jobs.New(locks, nil).RecordRefusal(ctx, job.Name, job.Expect.Duration(), refusal)
+	jobs.New(locks, nil).RecordRejection(ctx, job.Name, job.Expect.Duration(), refusal)
 }

@@ -152,7 +152,7 @@ func TestRecordedLockIsNotRepeatedAfterAStall(t *testing.T) {
 		a.store.Pause(time.Minute)
 		id := a.call("lock", "report", shedLock, hourly, fields{"wait_ms": 600_000})
 		a.stall(2 * time.Minute)
-		a.fail(id, "unavailable/refused", "paused or blocked")
+		a.fail(id, "unavailable/refused", "frozen or blocked")
 	})
 }
 

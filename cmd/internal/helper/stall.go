@@ -24,10 +24,10 @@ const (
 	maxWaitingSilence = 15 * time.Second
 )
 
-var errStalled = fmt.Errorf("%w: the wait was given up because this process was paused or blocked for %v or more",
+var errStalled = fmt.Errorf("%w: the wait was given up because this process was frozen or blocked for %v or more",
 	holdfast.ErrRefused, maxWaitingSilence)
 
-var errHelperStalled = fmt.Errorf("%w: the helper process was paused or starved of CPU time", holdfast.ErrRefused)
+var errHelperStalled = fmt.Errorf("%w: the helper process was frozen or starved of CPU time", holdfast.ErrRefused)
 
 // An input takes every byte as a sign of life, because a long line can take many turns of a busy event loop.
 type input struct {

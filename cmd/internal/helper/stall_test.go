@@ -30,7 +30,7 @@ func TestFrozenApplicationLosesItsLocks(t *testing.T) {
 		a.deaf.Store(false)
 		for name, id := range ids {
 			a.expectLock(name, 0, 0)
-			if stop := a.expect(id, "stop"); !strings.Contains(stop.Error.Message, "paused or blocked") {
+			if stop := a.expect(id, "stop"); !strings.Contains(stop.Error.Message, "frozen or blocked") {
 				a.Errorf("%s: stop has %+v, want the reason", name, stop.Error)
 			}
 		}
@@ -181,8 +181,8 @@ func TestFrozenApplicationWinsNothing(t *testing.T) {
 		}
 		a.expect(canceled, "done")
 		a.expectLock("canceled", 1, 0)
-		a.fail(expired, "unavailable/refused", "paused or blocked")
-		a.fail(job, "unavailable/refused", "paused or blocked")
+		a.fail(expired, "unavailable/refused", "frozen or blocked")
+		a.fail(job, "unavailable/refused", "frozen or blocked")
 	})
 }
 

@@ -98,7 +98,7 @@ func (sub *subcall) stop() {
 		return
 	}
 	if !s.responsive(lease.TTL()) {
-		cause = fmt.Errorf("%w, because this process was paused or blocked for longer than the TTL", cause)
+		cause = fmt.Errorf("%w, because this process was frozen or blocked for longer than the TTL", cause)
 	}
 	f := describe(&holdfast.Error{Op: "hold", Name: lease.Name(), Err: cause}, "")
 	f.Lost = !lease.Valid()

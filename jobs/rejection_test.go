@@ -33,7 +33,7 @@ func TestRefusedStartIsAFailure(t *testing.T) {
 				if err == nil || !strings.HasPrefix(err.Error(), `job "report"`) || strings.Contains(err.Error(), "once ") {
 					h.t.Errorf("Do returned %v, want a refusal that speaks of the job", err)
 				}
-				if run := h.want(jobs.Failing, jobs.Failed).Runs[0]; !strings.HasPrefix(run.Detail, "refused: ") {
+				if run := h.want(jobs.Failing, jobs.Failed).Runs[0]; !strings.HasPrefix(run.Detail, "rejected: ") {
 					h.t.Errorf("recorded %+v, want the refusal", run)
 				}
 

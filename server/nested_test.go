@@ -60,6 +60,20 @@ func TestNestedCallIsNotStuckBehindRefusedWaiter(t *testing.T) {
 	})
 }
 
+func TestSetOfClientIsNotStalledByLimitOnLocks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := newDaemon(t, newStore(), &Options{Limits: Limits{Locks: 2}})
+		locks, err := holdfast.New(d.dial(1)[0], nil)
+		must(t, err)
+		defer locks.Close()
+		start := time.Now()
+		set, err := locks.AcquireAll(t.Context(), strings.Split("abcdefghij", ""), holdfast.Wait(time.Minute))
+		must(t, err)
+		equal(t, "waited", time.Since(start) >= time.Second, false)
+		must(t, set.Release())
+	})
+}
+
 func TestNestedCallsCannotLeakWithoutLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		opts := tenants()

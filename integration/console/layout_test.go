@@ -13,7 +13,8 @@ func TestEmptyPagesReadAsSentences(t *testing.T) {
 	b := open(t, d.url, 1280, 800)
 	b.signIn(d.viewerToken)
 	for path, text := range map[string]string{
-		"/": "No locks are held. Try: holdfast", "/jobs": "runJob, the Go package jobs, ",
+		"/":     "No locks are held. Set HOLDFAST_ACCESS_TOKEN to an access token with the role user or admin",
+		"/jobs": "runJob, the Go package jobs, ",
 		"/once": "No idempotency keys", "/log": "No records found.",
 	} {
 		b.visit(path)

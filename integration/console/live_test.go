@@ -146,7 +146,7 @@ func TestSigningOutEndsOtherTabs(t *testing.T) {
 		other.visit("/jobs")
 		other.awaitLive()
 		b.eval(`document.querySelector("[action$=signout]").submit()`)
-		other.awaitText("Your session has ended.")
+		other.await(`document.querySelector("#token") && !document.body.innerText.includes("session has ended")`)
 
 		b.signIn(d.adminToken)
 		other.await(`location.pathname == "/jobs" && document.querySelector(".menu").innerText.includes("mia")`)

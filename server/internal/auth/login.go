@@ -36,6 +36,9 @@ func newLoginKey(t *AccessToken) loginKey {
 	return loginKey{id: hex.EncodeToString(derive("key ID")[:8]), aead: aead}
 }
 
+// LoginKeyID identifies the caller's access token, without revealing it. It is the same on every replica.
+func (c *Caller) LoginKeyID() string { return c.loginKey.id }
+
 // NewLogin returns a console login of the form KEYID.EXPIRY.CIPHERTEXT, given the secret with which the caller
 // authenticated. Without the token file, the login reveals neither the secret nor its hash.
 func (c *Caller) NewLogin(secret string, expiry time.Time) string {

@@ -55,6 +55,11 @@ func Register(mux *http.ServeMux, svc *service.Service, m *monitor.Monitor) {
 	} {
 		mux.HandleFunc(pattern, func(w http.ResponseWriter, req *http.Request) { c.newRequest(w, req).serve(page) })
 	}
+	for _, page := range []string{"lock", "overview", "jobs", "job", "once", "log", "signin"} {
+		mux.HandleFunc("GET /"+page+"/{$}", func(w http.ResponseWriter, req *http.Request) {
+			c.newRequest(w, req).sendRedirect((&url.URL{Path: "../" + page, RawQuery: req.URL.RawQuery}).String())
+		})
+	}
 }
 
 // serve authorizes the request and responds with the page, its update stream or a redirect.

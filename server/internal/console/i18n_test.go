@@ -51,13 +51,16 @@ func forEachMessage(t *testing.T, visit func(english string, args int)) {
 	checkTable(&runsTable, visit)
 	checkTable(&auditTable, visit)
 	checkTable(&jobsTable, visit)
-	for _, word := range []string{"hung", "overdue", "failing", "ok", "succeeded", "failed", "ended"} {
+	for _, word := range []string{"hung", "overdue", "failing", "ok", "succeeded", "failed", "ended", "newer format"} {
 		check(word)
 	}
 	for _, state := range []string{
 		"running", "interrupted", "interrupted, retryable", "running or interrupted", "done", "done, no result", "corrupt",
 	} {
 		check(state)
+	}
+	for _, reason := range append([]string{"exit status", "terminated by"}, ownReasons...) {
+		check(reason)
 	}
 	pages, _ := fs.Glob(files, "*.html")
 	for _, file := range pages {

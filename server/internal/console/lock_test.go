@@ -1,13 +1,17 @@
 package console
 
 import (
+	"context"
 	"fmt"
 	"net/http"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/holdfast-go/holdfast"
+	"github.com/holdfast-go/holdfast/internal/fixtures/storetest"
+	"github.com/holdfast-go/holdfast/server/internal/monitor"
 )
 
 func TestDoubleSubmissionBreaksOnce(t *testing.T) {
@@ -82,5 +86,37 @@ func TestLinkToLocksOfHostMatchesOnlyThatHost(t *testing.T) {
 		advance(4 * time.Second)
 		f.get("lock?name=on/web1/x").want(200, "All locks on web1").wantLink("./?q=host%3Aweb1")
 		f.get("?q=host%3Aweb1").want(200, "on/web1/x", "1 lock")
+	})
+}
+
+// The store does not see a hand-off between goroutines, so the form still applies, and the later goroutine loses.
+func TestBreakAfterHandOffEndsTheClientsHold(t *testing.T) {
+	run(t, func(f *fixture) {
+		client := f.client("web-1/checkout[7]")
+		first, err := client.Acquire(f.Context(), "stock")
+		f.must(err)
+		next := make(chan *holdfast.Lease, 1)
+		go func() {
+			lease, _ := client.Acquire(f.Context(), "stock")
+			next <- lease
+		}()
+		synctest.Wait()
+		form := f.get("lock?name=stock").form("typed", "stock", "reason", "stuck")
+		f.must(first.Release())
+		second := <-next
+		if second.Token() == first.Token() || !monitor.SameGrant(first.Token(), second.Token()) {
+			t.Fatalf("the tokens %d and %d show no hand-off", first.Token(), second.Token())
+		}
+
+		f.post("lock?name=stock", form).want(303)
+		f.get("lock?name=stock").want(200, "The lock is free.", "web-1/checkout[7] was removed by local")
+		<-second.Context().Done()
+		storetest.WantError(t, "the second lease", context.Cause(second.Context()), holdfast.ErrLost)
+
+		// A new grant to the same client is another holder.
+		third, err := client.Acquire(f.Context(), "stock")
+		f.must(err)
+		f.post("lock?name=stock", form)
+		f.must(third.Release())
 	})
 }

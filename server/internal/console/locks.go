@@ -2,6 +2,7 @@ package console
 
 import (
 	"cmp"
+	"net/url"
 	"slices"
 	"time"
 
@@ -34,7 +35,7 @@ type lockRow struct {
 	Held              []span
 	Since             timeView
 	Waiting           string
-	LongestWait       timeView
+	LongestWait       []span
 
 	Election, LongWait bool
 }
@@ -101,7 +102,7 @@ func (r *request) locksPage(v *pageView) {
 	case v.List.Empty != nil:
 	case query != "":
 		v.List.Empty = append(r.markup("No active locks match “%s”.", escapeInvisible(query)),
-			span{Text: " "}, span{Text: r.translate("View its history"), Link: newNameView(query).URL})
+			span{Text: " "}, span{Text: r.translate("Search the audit log"), Link: "./log?q=" + url.QueryEscape(query)})
 	case v.Store.Pause != nil:
 		v.List.Empty = r.markup("No holder is on record.")
 	default:
@@ -109,6 +110,10 @@ func (r *request) locksPage(v *pageView) {
 		command := "holdfast --store holdfast://" + shellWordOr(r.Host, "HOST") + " run " +
 			shellWordOr(r.caller.Prefix+"demo", "NAME") + " -- sleep 60"
 		v.List.Empty = r.markup("No locks are held. Try: `%s`", command)
+		if r.svc.Auth.Required() {
+			v.List.Empty = r.markup("No locks are held. Set `HOLDFAST_ACCESS_TOKEN` to an access token with the role "+
+				"user or admin, and try: `%s`", command)
+		}
 	}
 }
 
@@ -135,7 +140,7 @@ func (r *request) describeWaiters(l *monitor.Lock) []span {
 	if l.Election {
 		return r.markup("On standby: %s.", named)
 	}
-	waited := r.since(l.WaitingSince(r.now))
+	waited := r.longestWait(l)
 	text := r.markup("%s clients waiting, the longest for %s", r.number(len(l.Waiters)), waited)
 	if len(l.Waiters) == 1 {
 		text = r.markup("1 client waiting for %s", waited)
@@ -180,6 +185,18 @@ func (r *request) holdTime(h *monitor.Contender) []span {
 	return r.markup("%s", r.since(h.Since))
 }
 
+// longestWait formats the longest wait for a lock that has waiters.
+func (r *request) longestWait(l *monitor.Lock) []span {
+	return r.waitTime(l.WaitingSince(r.now), l.WaitIsLowerBound())
+}
+
+func (r *request) waitTime(since time.Time, isLowerBound bool) []span {
+	if isLowerBound {
+		return r.markup("at least %s", r.since(since))
+	}
+	return r.markup("%s", r.since(since))
+}
+
 // describeDelay describes a hold in a delayed release.
 func (r *request) describeDelay(h *monitor.Contender) []span {
 	return r.markup("released, free in %s", r.until(cmp.Or(h.Expiry, r.now)))
@@ -209,7 +226,7 @@ func (r *request) lockRow(l *monitor.Lock) lockRow {
 		row.Waiting = r.sprintf("%s on standby", r.number(len(l.Waiters)))
 	} else if len(l.Waiters) > 0 {
 		row.Waiting = r.number(len(l.Waiters))
-		row.LongestWait = r.since(l.WaitingSince(r.now))
+		row.LongestWait = r.longestWait(l)
 	}
 	return row
 }

@@ -17,7 +17,11 @@ import (
 )
 
 const (
-	loginCookie   = "holdfast_login"
+	// loginCookie begins the name of a login's cookie. The rest identifies the access token, because a browser shares
+	// cookies between the ports of a host, which may lead to unrelated daemons. The port itself would not do: behind a
+	// proxy, each replica may see another.
+	loginCookie = "holdfast_login"
+
 	csrfCookie    = "holdfast_csrf"
 	sessionCookie = "holdfast_signed_in" // outlives the login, so that the sign-in page can say that it has ended
 	loginLifetime = 12 * time.Hour
@@ -32,14 +36,31 @@ func (r *request) authenticate() {
 		r.caller = auth.Local
 		return
 	}
-	// The browser also sends the cookies of any console mounted at a parent path.
-	for _, cookie := range r.CookiesNamed(loginCookie) {
-		caller, expiry, err := r.svc.Auth.AuthenticateLogin(cookie.Value)
-		if err == nil && !r.isSignedOut(cookie.Value) {
+	// The browser also sends the cookies of any console mounted at a parent path, or on another port.
+	for _, cookie := range r.Cookies() {
+		if caller, expiry := r.readLogin(cookie); caller != nil && !r.isSignedOut(cookie.Value) {
 			r.caller = caller
 			r.login = cookie.Value
 			r.loginExpiry = expiry
 			return
+		}
+	}
+}
+
+// readLogin returns the caller and expiry of a login. The caller is nil unless cookie is a login for this daemon.
+func (r *request) readLogin(cookie *http.Cookie) (*auth.Caller, time.Time) {
+	if !strings.HasPrefix(cookie.Name, loginCookie) {
+		return nil, time.Time{}
+	}
+	caller, expiry, _ := r.svc.Auth.AuthenticateLogin(cookie.Value)
+	return caller, expiry
+}
+
+// deleteLogins deletes the browser's logins for this daemon, except for the cookie with the given name.
+func (r *request) deleteLogins(except string) {
+	for _, cookie := range r.Cookies() {
+		if caller, _ := r.readLogin(cookie); caller != nil && cookie.Name != except {
+			r.setCookie(cookie.Name, "", -time.Second)
 		}
 	}
 }
@@ -102,6 +123,8 @@ func (r *request) signInPage(v *pageView) {
 	v.Title = r.translate("Sign in") + " · Holdfast"
 	v.Live = false
 	v.Next = r.FormValue("next")
+	// After a failed attempt, the URL lacks next, which a change of language must keep.
+	v.URLPrefix = queryPrefix(r.urlWith("next", v.Next))
 	if r.Method == http.MethodGet && r.login != "" && returnPath.MatchString(v.Next) { // another tab has signed in
 		r.redirect = "." + v.Next
 	}
@@ -127,7 +150,9 @@ func (r *request) signIn(v *pageView) {
 	}
 	r.logger().Info("console sign-in", "caller", caller.Name, "role", caller.Role)
 	r.setCookie(sessionCookie, "1", 0)
-	r.setCookie(loginCookie, caller.NewLogin(secret, r.now.Add(loginLifetime)), loginLifetime)
+	cookie := loginCookie + "_" + caller.LoginKeyID()
+	r.deleteLogins(cookie)
+	r.setCookie(cookie, caller.NewLogin(secret, r.now.Add(loginLifetime)), loginLifetime)
 	r.redirect = "./"
 	if returnPath.MatchString(v.Next) {
 		r.redirect = "." + v.Next
@@ -141,6 +166,7 @@ func (r *request) signOut(*pageView) {
 		time.AfterFunc(rememberSignOut, func() { signedOut.Delete(login) })
 	}
 	r.logger().Info("console sign-out", "caller", r.caller.Name)
-	r.setCookie(loginCookie, "", -time.Second)
+	r.deleteLogins("")
+	r.setCookie(sessionCookie, "", -time.Second)
 	r.redirect = "./"
 }

@@ -232,3 +232,39 @@ func TestSignInPageSaysWhatHasEnded(t *testing.T) {
 		f.post("signin", url.Values{"token": {f.secrets[admin.Name]}}).want(401, "This access token expired at 13:00.")
 	}, admin)
 }
+
+// A browser sends a host's cookies to all of its ports.
+func TestLoginsToUnrelatedDaemonsOnOneHostCoexist(t *testing.T) {
+	run(t, func(f *fixture) {
+		all := f.tokens
+		f.tokens = all[:1]
+		f.startReplica()
+		first := f.handler
+		f.signIn(admin)
+		f.tokens = all[1:]
+		f.startReplica()
+		f.signIn(viewer)
+		page := f.get("").want(200, "tom")
+		f.post("signout", page.form()).want(303)
+		f.get("").want(303)
+		f.get("signin").want(200).without("Your session has ended")
+		f.handler = first
+		f.get("").want(200, "mia", "HOLDFAST_ACCESS_TOKEN")
+	}, admin, viewer)
+}
+
+func TestSigningInReplacesTheEarlierLogin(t *testing.T) {
+	run(t, func(f *fixture) {
+		f.signIn(admin)
+		f.signIn(viewer)
+		f.post("signout", f.get("").want(200, "tom").form()).want(303)
+		f.get("").want(303)
+	}, admin, viewer)
+}
+
+func TestChangeOfLanguageAfterAWrongTokenKeepsThePage(t *testing.T) {
+	run(t, func(f *fixture) {
+		page := f.post("signin", url.Values{"token": {"wrong"}, "next": {"/jobs"}}).want(401)
+		page.wantLink("./signin?next=%2Fjobs&lang=zh")
+	}, admin)
+}

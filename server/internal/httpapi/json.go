@@ -6,6 +6,8 @@ import (
 	jsonv2 "encoding/json/v2"
 
 	"github.com/danielgtaylor/huma/v2"
+
+	"github.com/holdfast-go/holdfast/internal/wire"
 )
 
 // jsonFormat refuses text that is not Unicode. Package json would put the same character in the place of each bad one,
@@ -13,7 +15,14 @@ import (
 var jsonFormat = huma.Format{
 	Marshal: huma.DefaultJSONFormat.Marshal,
 	Unmarshal: func(data []byte, v any) error {
-		_, isResult := v.(*finishRequest) // it is stored as it is, and its work must not be repeated
-		return jsonv2.Unmarshal(data, v, json.DefaultOptionsV1(), jsontext.AllowInvalidUTF8(isResult))
+		var isResult, isSet bool
+		switch v.(type) {
+		case *finishRequest:
+			isResult = true // it is stored as it is, and its work must not be repeated
+		case *wire.AcquireManyRequest, *wire.ReleaseManyRequest:
+			isSet = true // no schema has checked it; see withLargeBody
+		}
+		return jsonv2.Unmarshal(data, v, json.DefaultOptionsV1(),
+			jsontext.AllowInvalidUTF8(isResult), jsonv2.RejectUnknownMembers(isSet))
 	},
 }

@@ -51,6 +51,7 @@ type Monitor struct {
 	updated    chan struct{} // closed after the next listing
 	stats      Stats
 	contention contentionHistory
+	failedAt   time.Time // of the latest poll that failed
 }
 
 // New returns a monitor that is idle until [Monitor.Run] is called. A wait needs attention once it exceeds longWait, or
@@ -188,24 +189,29 @@ func (m *Monitor) finishListing(start time.Time, pause *holdfast.PausedError) []
 func (m *Monitor) publish(locks []*Lock, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	now := time.Now()
 	m.status.Err = err
 	if err == nil {
-		now := time.Now()
+		m.stats.sample(locks, now)
+		m.contention.sample(locks, now, now.Sub(later(m.status.ListedAt, m.interruptedAt())))
 		m.sorted = locks
 		m.status.ListedAt = now
-		m.stats.sample(locks, now)
-		m.contention.sample(locks, now)
+	} else {
+		m.failedAt = now
 	}
 	close(m.updated)
 	m.updated = make(chan struct{})
 }
+
+// interruptedAt returns when the daemon started or, if that is later, last failed to poll. The caller must hold m.mu.
+func (m *Monitor) interruptedAt() time.Time { return later(m.status.StartedAt, m.failedAt) }
 
 // observe records the current state of a lock and returns its snapshot.
 func (m *Monitor) observe(info *holdfast.LockInfo) *Lock {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	previous := cmp.Or(m.locks[info.Name], &Lock{Name: info.Name})
-	l := previous.update(info, time.Now())
+	l := previous.update(info, time.Now(), m.interruptedAt())
 	l.judge(m.longWait)
 	if len(l.Holders)+len(l.Waiters) == 0 {
 		delete(m.locks, l.Name)
@@ -280,8 +286,8 @@ func (m *Monitor) Stats() *Stats {
 	return new(m.stats)
 }
 
-// Contention returns how often each lock had a queue in the listings of the given period before now, which it extends
-// to the start of a minute. The caller may modify the result.
+// Contention describes the queues in the given period before now, which it extends to the start of a minute.
+// The caller may modify the result.
 func (m *Monitor) Contention(period time.Duration) Contention {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -45,16 +45,17 @@
 
   // Behind a proxy, only the browser knows the daemon's public URL for the sample command.
   function fixStoreURL() {
-    const command = find(".page-locks .no-rows code");
+    const command = find(".page-locks .no-rows code:last-of-type");
     const url = new URL(".", location).href.replace("http", "holdfast").slice(0, -1);
     const isShellWord = /^[\w.:/[\]-]+$/.test(url);
     if (command && isShellWord) command.textContent = command.textContent.replace(/holdfasts?:\S+/, url);
   }
 
-  // The console's tabs share their login, so each loads again when a newer page has another, or none.
+  // The console's tabs share their login and language, so each loads again when a newer page differs in either.
   const tabs = new BroadcastChannel(new URL(".", location).pathname);
-  tabs.postMessage(root.dataset.login);
-  on("message", ({ data }) => data === root.dataset.login || location.replace(location.pathname + location.search), tabs);
+  const shared = root.dataset.login + " " + root.lang;
+  tabs.postMessage(shared);
+  on("message", ({ data }) => data === shared || location.replace(location.pathname + location.search), tabs);
 
   let form, focus; // as of the start of the current swap
   on("htmx:before:swap", (e) => {

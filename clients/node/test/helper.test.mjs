@@ -272,7 +272,8 @@ test("loading the client leaves no asynchronous resource open", async () => {
       .createHook({ init: (id, type) => open.set(id, type), destroy: (id) => open.delete(id) })
       .enable();
     require(process.argv[1]);
-    setTimeout(() => console.log([...open.values()].filter((type) => type.startsWith("holdfast"))), 10);`;
+    const report = () => console.log([...open.values()].filter((type) => type.startsWith("holdfast")));
+    setImmediate(() => setImmediate(report)); // Node.js calls the destroy hooks along with the immediates`;
   const { stdout } = await promisify(execFile)(process.execPath, ["-e", script, testingModule]);
   assert.equal(stdout, "[]\n");
 });

@@ -5,6 +5,7 @@ declare(strict_types=1);
 namespace Holdfast;
 
 use Holdfast\Exception\HeldTooLongException;
+use Holdfast\Exception\HoldfastException;
 use Holdfast\Exception\LockLostException;
 use Holdfast\Exception\UnavailableException;
 use Holdfast\Internal\Hold;
@@ -139,6 +140,31 @@ final class Lease
         }
         $this->released = true;
         $this->hold->leave($this->renewed);
+    }
+
+    /**
+     * @internal Like release() for leases of one client, with one request for those that need no more.
+     * @param list<self> $leases
+     * @return list<HoldfastException> What release() would have thrown.
+     */
+    public static function releaseAll(array $leases): array
+    {
+        $together = [];
+        $failures = [];
+        foreach (array_reverse($leases) as $lease) {
+            if (count($leases) > 1 && !$lease->released && $lease->hold->canLeaveTogether()) {
+                $lease->released = true;
+                $together[] = $lease->hold;
+                continue;
+            }
+            try {
+                $lease->release();
+            } catch (HoldfastException $e) {
+                $failures[] = $e;
+            }
+        }
+
+        return [...$failures, ...array_filter(Hold::leaveTogether($together))];
     }
 
     /**

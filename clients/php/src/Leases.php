@@ -4,7 +4,6 @@ declare(strict_types=1);
 
 namespace Holdfast;
 
-use Holdfast\Exception\HoldfastException;
 use Holdfast\Exception\LockLostException;
 
 /** The locks that Client::acquireAll() has acquired. The methods act like those of Lease, applied to every lease. */
@@ -36,12 +35,8 @@ final class Leases
     public function release(): void
     {
         $failure = null;
-        foreach (array_reverse($this->leases) as $lease) {
-            try {
-                $lease->release();
-            } catch (HoldfastException $e) {
-                $failure = $failure instanceof LockLostException ? $failure : $e;
-            }
+        foreach (Lease::releaseAll($this->leases) as $e) {
+            $failure = $failure instanceof LockLostException ? $failure : $e;
         }
         if ($failure !== null) {
             throw $failure;

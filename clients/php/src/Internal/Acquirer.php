@@ -22,6 +22,12 @@ final class Acquirer
     /** How long a renewed adoption lock outlasts a crash. It is the default TTL in the other languages. */
     private const ADOPTION_TTL = 30.0;
 
+    /**
+     * The shortest wait with which a set first tries all of its locks together, as in Go's package internal/lockset.
+     * Two sets can each get a lock that the other misses, and both would fail unless one waits for the other's release.
+     */
+    private const MIN_WAIT_TO_TRY_TOGETHER = 1.0;
+
     private readonly Holdings $holdings;
 
     /** @var \WeakMap<Hold, true> Every hold of this client. $holdings omits those acquired with tracked: false. */
@@ -59,20 +65,22 @@ final class Acquirer
             $this->checkTransaction($name, $options);
         }
         $giveUpAt = Time::now() + $options->wait * count($names);
+        $together = $options->wait >= self::MIN_WAIT_TO_TRY_TOGETHER;
         while (true) {
             $leases = new \ArrayObject();
             try {
                 Shutdown::guard(
-                    fn () => $this->obtainAll($names, $options, $leases),
+                    fn () => $this->obtainAll($names, $options, $together, $leases),
                     fn () => (new Leases($leases->getArrayCopy()))->release(),
                 );
 
                 return new Leases($leases->getArrayCopy());
             } catch (LockLostException $e) {
-                if (Time::now() >= $giveUpAt) {
-                    $message = "{$e->getMessage()} before all were acquired; use a longer TTL";
+                if (!$together && Time::now() >= $giveUpAt) {
+                    $message = "a lock was lost before all were acquired; use a longer TTL: {$e->getMessage()}";
                     throw new UnavailableException($message, reason: 'refused'); // the store is granting locks
                 }
+                $together = false; // only a set that takes its locks in order can wait for them
             }
         }
     }
@@ -127,7 +135,7 @@ final class Acquirer
         };
 
         // A replay needs no renewer, so one that is known to work is started only once the run has begun.
-        return $options->autoRenew && RenewalProcess::delay(1, $options->ttl / 3) > 0
+        return $options->autoRenew && RenewalProcess::delay($options->ttl / 3) > 0
             ? $begin($this->renewOrWithdraw(...))
             : $this->renewers->during($options, 1, $begin);
     }
@@ -226,45 +234,54 @@ final class Acquirer
     }
 
     /**
-     * Acquires the locks in order, and appends each to $leases for the caller to release after a failure.
+     * Reenters or acquires the locks, and appends their leases to $leases for the caller to release after a failure.
      *
      * @param list<string> $names
+     * @param bool $together Whether to try the locks together, and throw LockLostException if one is held.
      * @param \ArrayObject<int, Lease> $leases
      */
-    private function obtainAll(array $names, LockOptions $options, \ArrayObject $leases): void
+    private function obtainAll(array $names, LockOptions $options, bool $together, \ArrayObject $leases): void
     {
-        $request = function (\Closure $renew) use ($names, $options, $leases): array {
-            $granted = [];
-            foreach ($names as $name) {
-                $hold = $this->holdings->reenter($name, $options);
-                if ($hold === null) {
-                    $hold = $renew($this->obtainNew($name, $options));
-                    $granted[] = $hold;
-                }
-                $leases[] = new Lease($hold, $options->inTransaction);
+        $reentered = array_map(fn (string $name) => $this->holdings->reenter($name, $options), $names);
+        $missing = array_values(array_diff_key($names, array_filter($reentered)));
+        $request = function (\Closure $renew) use ($reentered, $missing, $options, $together, $leases): array {
+            $granted = $this->obtainSet($missing, $options, $together);
+            $next = 0;
+            foreach ($reentered as $hold) {
+                $leases[] = new Lease($hold ?? $granted[$next++], $options->inTransaction);
             }
 
-            return $granted;
+            return RenewalProcess::inOneWrite(fn () => array_map($renew, $granted));
         };
-        $granted = $this->renewers->during($options, count($names), $request);
+        $granted = $this->renewers->during($options, count($missing), $request);
         if ($options->autoRenew) {
             $this->renewers->keepAlive($leases->getArrayCopy()); // for those that are reentered
         }
-        foreach ($granted as $hold) {
-            if (!$options->autoRenew && $hold->remaining() < 0.8 * $options->ttl) {
-                $hold->refresh(null); // the caller expects a full TTL, and the later waits have used some of it
-            }
-        }
         (new Leases($leases->getArrayCopy()))->check();
-        foreach ($granted as $hold) {
-            $hold->startHoldTime();
+        RenewalProcess::inOneWrite(fn () => array_map(fn (Hold $hold) => $hold->startHoldTime(), $granted));
+    }
+
+    /**
+     * @param list<string> $names
+     * @return list<Hold> In the same order.
+     */
+    private function obtainSet(array $names, LockOptions $options, bool $together): array
+    {
+        if (count($names) <= 1) {
+            return array_map(fn (string $name) => $this->obtainNew($name, $options), $names);
         }
+        $fullNames = array_map($this->names->full(...), $names);
+        $body = ['names' => $fullNames, 'try_first' => $together ? count($names) : null];
+        [$grants] = $this->request($fullNames[0], $options, RetryPolicy::WithinWait, $body);
+
+        return array_map(fn (Response $grant) => $this->newHold($grant, $options, $options->tracked), $grants);
     }
 
     /**
      * Returns what Acquisition::run() does, and removes the prefix from its exceptions.
      *
-     * @param array<string, mixed> $body The fields of a request for an idempotency key, or further ones for a lock.
+     * @param array<string, mixed> $body The fields of a request for an idempotency key or a set, or further ones for a
+     *     lock.
      */
     private function request(
         string $fullName,
@@ -280,19 +297,23 @@ final class Acquirer
         // The daemon then refuses a TTL that would outlast the pause after a crash of its store.
         $body['unrenewed'] = $options->autoRenew ? null : true;
         $path = '/v1/once/begin';
-        if (!isset($body['key'])) {
+        if (isset($body['names'])) {
+            $path = '/v1/acquire-many';
+            $body['limit'] = $options->mode;
+        } elseif (!isset($body['key'])) {
             $path = '/v1/acquire';
             $body += ['name' => $fullName, 'limit' => $options->mode];
         }
         // Only an exclusive wait without a limit can be part of a deadlock. The daemon sees one poll at a time, and
         // cannot tell whether the whole wait has a limit, so the client lists its locks only if there is none.
         $canDeadlock = $options->mode === LockOptions::EXCLUSIVE && $options->wait === INF;
-        $holding = fn () => $options->tracked && $canDeadlock ? $this->holdings->ids() : [];
+        $none = isset($body['names']) ? [] : null; // even an empty list makes the daemon count a set's earlier locks
+        $holding = fn () => $options->tracked && $canDeadlock ? ($this->holdings->ids() ?: $none) : null;
         $acquisition = new Acquisition($this->transport, $fullName, $options, $retry, $path, $body, $holding, $period);
         try {
             return $acquisition->run();
         } catch (LockHeldException $e) {
-            $name = $this->names->short($fullName);
+            $name = $this->names->short($body['names'][$e->acquired] ?? $fullName);
             throw new LockHeldException("lock $name is held" . ($e->holder ? " by $e->holder" : ''), $e->holder);
         } catch (DeadlockException $e) {
             $cycle = array_map(fn (array $lock) => ['name' => $this->names->short($lock['name'])] + $lock, $e->cycle);

@@ -6,10 +6,11 @@ namespace Holdfast\Internal;
 
 use Holdfast\Exception\HoldfastException;
 use Holdfast\Exception\LockHeldException;
+use Holdfast\Exception\LockLostException;
 use Holdfast\Exception\UnavailableException;
 
 /**
- * One wait for a lock: a series of requests with the same request ID, and their cleanup.
+ * One wait for a lock or a set of locks: a series of requests with the same request ID, and their cleanup.
  *
  * @internal
  */
@@ -26,7 +27,6 @@ final class Acquisition
     private const QUIET_SECONDS = 5.0;
 
     private readonly string $requestId;
-    private readonly float $waitUntil;
     private readonly int $earlierUncertainAttempts;
 
     /** How long a job retries even if its wait has ended. It is 0 for any other call. */
@@ -41,14 +41,17 @@ final class Acquisition
     // Only prepareRetry() changes these.
     private WaitState $state = WaitState::Trying;
     private ?HoldfastException $lastFailure = null; // of the latest round
+    private float $waitUntil; // for the current lock of a set
+    private int $acquired = 0; // the locks of a set that come before the current one
     private float $giveUpAt; // unless the lock is held
     private int $retries = 0;
     private float $warnAt;
 
     /**
-     * @param string $name Includes the client's prefix.
+     * @param string $name Includes the client's prefix. For a set, it is the first of the field "names".
      * @param array<string, mixed> $body The fields that are the same in every request.
-     * @param \Closure(): list<string> $holding Returns the IDs of the caller's leases, for deadlock detection.
+     * @param \Closure(): ?list<string> $holding Returns the IDs of the caller's leases, or null if the wait cannot be
+     *     part of a deadlock.
      * @param ?Hold $period As in Hold. It is renewed during the wait, and its loss ends the wait.
      */
     public function __construct(
@@ -77,7 +80,9 @@ final class Acquisition
     /**
      * Sends the request until it succeeds or the wait ends.
      *
-     * @return array{?Response, mixed} A grant, or null and the stored result of an idempotency key.
+     * @return array{Response|list<Response>|null, mixed} A grant, the grants of a set, or null and the stored result of
+     *     an idempotency key.
+     * @throws LockLostException If a set has missed or lost a lock, and must start over.
      */
     public function run(): array
     {
@@ -118,6 +123,12 @@ final class Acquisition
     {
         $previous = $this->lastFailure;
         $this->lastFailure = $failure;
+        if ($failure instanceof LockHeldException && $failure->acquired > $this->acquired) {
+            // Each lock of a set has its own wait.
+            $this->acquired = $failure->acquired;
+            $this->waitUntil = Time::now() - $failure->waited + $this->options->wait;
+            $this->giveUpAt = $this->waitUntil;
+        }
         if ($failure instanceof LockHeldException && Time::now() < $this->waitUntil) {
             $this->state = WaitState::Waiting;
             $this->outageStart = INF;
@@ -144,7 +155,8 @@ final class Acquisition
         // Otherwise a wrong URL would look like a held lock. A pause is known to last, so it is reported at once.
         if (Time::now() >= $this->warnAt || ($failure->paused && $this->warnAt !== INF)) {
             $this->warnAt = INF;
-            $this->transport->warn("lock $this->name is unavailable, retrying: {$failure->getMessage()}");
+            $subject = isset($this->body['names']) ? "the set with lock $this->name" : "lock $this->name";
+            $this->transport->warn("$subject is unavailable, retrying: {$failure->getMessage()}");
         }
         Time::backOff($deadline, $this->retries);
         $this->retries++;
@@ -175,7 +187,11 @@ final class Acquisition
         $body['wait_ms'] = Time::millis('wait', $wait);
         if ($wait > 0) {
             $this->queued = true;
-            $body['holding'] = ($this->holding)() ?: null;
+            $body['holding'] = ($this->holding)();
+        }
+        if (isset($body['names'])) {
+            $body['try_first'] ??= $this->acquired; // so the daemon is soon back in the queue of the current lock
+            $timeout += Transport::timeForSet(count($body['names']));
         }
         if ($this->unanswered()) {
             $body['unanswered'] = true;
@@ -196,6 +212,12 @@ final class Acquisition
             $response = new Response($lease, $response->sent, $response->received);
         }
         $this->queued = true; // in case the grant has come too late to be used
+
+        if (isset($body['names'])) {
+            $grant = fn (array $lease) => (new Response($lease, $response->sent, $response->received))->timely();
+
+            return [array_map($grant, $response->get('locks')), null];
+        }
 
         return [$response->timely(), null];
     }
@@ -222,14 +244,23 @@ final class Acquisition
     {
         $this->transport->endAttempt();
         // After anything else, such as an exception from a signal handler, a grant may have been dropped.
-        $refused = $cause instanceof LockHeldException || $cause instanceof UnavailableException;
+        $names = $this->body['names'] ?? null;
+        $refused = match (true) {
+            $cause instanceof LockHeldException => $cause->acquired === 0,
+            $cause instanceof UnavailableException => $names === null, // a set may have its first locks
+            default => false,
+        };
         if ($refused && !$this->queued && !$this->unanswered()) {
             return;
         }
-        $body = ['name' => $this->name, 'limit' => $this->options->mode, 'request_id' => $this->requestId];
+        $body = ['limit' => $this->options->mode, 'request_id' => $this->requestId];
         $body['unanswered'] = $this->unanswered();
         try {
-            $this->transport->send('/v1/release', $body);
+            if ($names === null) {
+                $this->transport->send('/v1/release', ['name' => $this->name] + $body);
+            } else {
+                (new SetRelease($this->transport, 'names', $names, $body))->send(0.0);
+            }
         } catch (HoldfastException) {
             // The entry is gone or will expire.
         }

@@ -46,6 +46,8 @@ final class MemoryDaemon implements Channel
             $request['owner'] ??= isset($request['id']) ? Handle::parse($request['id'])->owner : '';
             $body = match ($path) {
                 '/v1/acquire' => $this->acquire($request),
+                '/v1/acquire-many' => $this->acquireMany($request),
+                '/v1/release-many' => $this->releaseMany($request),
                 '/v1/renew' => $this->renew($request['owner'], $request),
                 '/v1/recover' => $this->recover($request),
                 '/v1/release', '/v1/break' => $this->release($request['owner'], $request),
@@ -158,6 +160,37 @@ final class MemoryDaemon implements Channel
         ];
 
         return $this->renew($owner, $request);
+    }
+
+    /** A set that has to wait keeps no lock, because no other process could take one meanwhile. */
+    private function acquireMany(array $request): array
+    {
+        $before = $this->holds;
+        $locks = [];
+        foreach ($request['names'] as $i => $name) {
+            try {
+                $locks[] = $this->acquire(['name' => $name, 'request_id' => "{$request['request_id']}-$i"] + $request);
+            } catch (LockHeldException $e) {
+                $this->holds = $before;
+                throw new LockHeldException($e->getMessage(), $e->holder, $i);
+            }
+        }
+
+        return ['locks' => $locks];
+    }
+
+    private function releaseMany(array $request): array
+    {
+        $owners = isset($request['ids'])
+            ? array_map(fn (string $id) => Handle::parse($id)->owner, $request['ids'])
+            : array_map(fn (int $i) => "owner-{$request['request_id']}-$i", array_keys($request['names']));
+        $locks = [];
+        foreach ($owners as $owner) {
+            $locks[] = ['status' => isset($this->holds[$owner]) ? 204 : 410, 'detail' => 'the lease has ended'];
+            unset($this->holds[$owner]);
+        }
+
+        return ['locks' => $locks];
     }
 
     private function renew(string $owner, array $request): array

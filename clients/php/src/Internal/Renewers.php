@@ -42,9 +42,7 @@ final class Renewers
                 return $hold;
             });
         } finally {
-            foreach ($unused as $renewer) {
-                $renewer->stop();
-            }
+            RenewalProcess::inOneWrite(fn () => array_map(fn (Renewer $renewer) => $renewer->stop(), $unused));
         }
     }
 
@@ -60,9 +58,9 @@ final class Renewers
             return;
         }
         $dueIn = min(array_map(fn (Hold $hold) => $hold->dueIn(), $holds));
-        foreach ($this->start(count($holds), $dueIn) as $i => $renewer) {
-            $holds[$i]->renewWith($renewer);
-        }
+        $renewers = $this->start(count($holds), $dueIn);
+        $renew = fn (Hold $hold, Renewer $renewer) => $hold->renewWith($renewer);
+        RenewalProcess::inOneWrite(fn () => array_map($renew, $holds, $renewers));
     }
 
     public function stop(): void

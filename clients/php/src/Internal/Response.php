@@ -20,6 +20,8 @@ final class Response
 {
     private const TEMPORARY = [408, 421, 429, 502, 503, 504];
 
+    private const SET_PATHS = ['/v1/acquire-many', '/v1/release-many'];
+
     /** The statuses with which a proxy says that it could not reach a daemon. The last four are Cloudflare's. */
     private const UNREACHABLE = [502, 503, 504, 521, 522, 523, 524];
 
@@ -66,17 +68,38 @@ final class Response
                 default => new HoldfastException("$message; check that the URL points to holdfastd", $status),
             };
         }
-        if ($temporary) {
-            throw new UnavailableException("$message: {$body['detail']}", $status, reason: $body['code'] ?? null);
+        if ($status === 404 && in_array($exchange->path, self::SET_PATHS, true)) {
+            throw new HoldfastException("$exchange->daemon has no $exchange->path; upgrade the daemon", $status);
         }
-        if ($status === 409 && ($body['code'] ?? '') === 'deadlock') {
-            throw new DeadlockException($body['detail'], $body['cycle'] ?? []);
+        throw self::failure($status, $body, $message);
+    }
+
+    /**
+     * Returns the exception for a daemon's error response, or for one lock's result in the response for several.
+     *
+     * @param array<string, mixed> $problem
+     * @param string $context Precedes the explanation of a temporary failure.
+     */
+    public static function failure(int $status, array $problem, string $context): HoldfastException
+    {
+        $detail = $problem['detail'];
+        if (in_array($status, self::TEMPORARY, true)) {
+            return new UnavailableException("$context: $detail", $status, reason: $problem['code'] ?? null);
         }
-        throw match ($status) {
-            409 => new ConflictException($body['detail'], $body['code'] ?? ''),
-            410 => new LockLostException($body['detail'], $status),
-            423 => new LockHeldException($body['detail'], $body['holder'] ?? null),
-            default => new HoldfastException($body['detail'], $status),
+        if ($status === 409 && ($problem['code'] ?? '') === 'deadlock') {
+            return new DeadlockException($detail, $problem['cycle'] ?? []);
+        }
+
+        return match ($status) {
+            409 => new ConflictException($detail, $problem['code'] ?? ''),
+            410 => new LockLostException($detail, $status),
+            423 => new LockHeldException(
+                $detail,
+                $problem['holder'] ?? null,
+                $problem['acquired'] ?? 0,
+                ($problem['waited_ms'] ?? 0) / 1000,
+            ),
+            default => new HoldfastException($detail, $status),
         };
     }
 
@@ -117,7 +140,7 @@ final class Response
         $ttl = $this->get('ttl_ms') / 1000;
         if (Time::until($this->deadline()) <= $ttl / 3) {
             throw new UnavailableException(
-                'the grant arrived too late to be renewed: either this process was paused, or the response was too '
+                'the grant arrived too late to be renewed: either this process was frozen, or the response was too '
                 . 'slow for the TTL',
             );
         }

@@ -134,7 +134,7 @@ final class Runner
             'started_at' => $now,
             'ended_at' => $now,
             'outcome' => 'failed',
-            'detail' => "refused: {$cause->getMessage()}",
+            'detail' => "rejected: {$cause->getMessage()}",
             'expect_ms' => $job['expect_ms'],
         ];
         try {

@@ -23,7 +23,7 @@ MIN_TTL_LEFT = 0.4
 REPEAT_DELAY = 1.0
 
 LATE_GRANT = refusal(
-    "the lock was granted, but lost before the work could begin: this process was paused or blocked, or the store was "
+    "the lock was granted, but lost before the work could begin: this process was frozen or blocked, or the store was "
     "too slow for the TTL"
 )
 

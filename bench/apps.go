@@ -27,6 +27,7 @@ import (
 // An appWorkload is what a section asks of the applications in other languages. apps/README.md has their protocol.
 type appWorkload struct {
 	contended bool          // each caller is a process, and all of them want one lock
+	sets      bool          // there is one caller, and the number of clients is the size of its set
 	postgres  bool          // the store is PostgreSQL instead of Redis
 	files     bool          // the store is a directory on a disk, and there is no daemon
 	roundTrip time.Duration // to the store; a daemon is always on the application's host
@@ -122,7 +123,7 @@ func (b *testbed) daemonPath() string { return filepath.Join(b.dir, "holdfastd")
 
 // processes returns the number of processes among which the callers are divided.
 func (b *testbed) processes(callers int) int {
-	if b.contended || b.singleCaller {
+	if b.contended || b.singleCaller && !b.sets {
 		return callers
 	}
 	return 1
@@ -195,6 +196,9 @@ func (b *testbed) measure(id cellID, window time.Duration) (sample, error) {
 	for metric := range pids {
 		s[metric] = float64((cpuTimeOf(pids[metric]) - before[metric]).Microseconds()) / cycles
 	}
+	if b.sets {
+		s["cycle_ms"] = millis(window) / cycles
+	}
 	if b.contended {
 		s["wait_max_ms"] = longestWaitMillis
 	}
@@ -212,7 +216,12 @@ func (b *testbed) run(apps []*app, callers int, d, work time.Duration) (cycles, 
 			}
 			names = append(names, name)
 		}
-		if _, err := fmt.Fprintln(a.input, d.Milliseconds(), work.Milliseconds(), strings.Join(names, " ")); err != nil {
+		separator := " "
+		if b.sets {
+			separator = ","
+		}
+		locks := strings.Join(names, separator)
+		if _, err := fmt.Fprintln(a.input, d.Milliseconds(), work.Milliseconds(), locks); err != nil {
 			return 0, 0, a.explain(err)
 		}
 	}

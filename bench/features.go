@@ -6,36 +6,49 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
+	"math"
 	mathrand "math/rand/v2"
 	"runtime/pprof"
-	"slices"
 	"strings"
 	"time"
 )
 
-// In the features section, an interface takes the place of the store, a feature that of the library, and the multiple
-// of the feature's usual size that of the number of clients.
+// featuresSection begins the name of each section that measures features. In those sections, an interface takes the
+// place of the store, a feature that of the library, and the multiple of the feature's usual size that of the number of
+// clients.
 const featuresSection = "features"
 
 var featureScales = []int{1, 10}
+
+// A featureSite is the store behind the interfaces of one section.
+type featureSite struct {
+	store     *store
+	urlFormat string
+	roundTrip time.Duration // 0 on loopback
+}
+
+func featureSection(name string, site *featureSite) *section {
+	return &section{name: name, features: site, clients: featureScales, stores: interfaces}
+}
 
 // A feature is an operation that every interface is timed on. apps/README.md defines each one.
 type feature struct {
 	name, title string
 	size        int // the usual one
 	unit        string
+	least       int // the round trips that it needs; see the page
 }
 
 // The listing is first, because Redis has to walk the records that the others leave.
 var features = []feature{
-	{"list", "Listing", 100, "locks"},
-	{"lock", "Exclusive lock", 90, "bytes of name"},
-	{"shared", "Shared lock", 10, "other holders"},
-	{"semaphore", "Semaphore", 10, "other holders"},
-	{"set", "Set of locks", 100, "names"},
-	{"once", "First run of `once`", 5000, "bytes of result"},
-	{"replay", "Replay", 5000, "bytes of result"},
-	{"job", "Job", 90, "bytes of name"},
+	{"list", "Listing", 100, "locks", 1},
+	{"lock", "Exclusive lock", 90, "bytes of name", 2},
+	{"shared", "Shared lock", 10, "other holders", 2},
+	{"semaphore", "Semaphore", 10, "other holders", 2},
+	{"set", "Set of locks", 10, "names", 3},
+	{"once", "First run of `once`", 5000, "bytes of result", 4},
+	{"replay", "Replay", 5000, "bytes of result", 1},
+	{"job", "Job", 90, "bytes of name", 3},
 }
 
 // A featureTask is the input of one sample.
@@ -56,21 +69,19 @@ type opener func(context.Context, *featureBed) (featureTimer, error)
 var interfaces = []*store{
 	newInterface("go", "Go", openGoFeatures, 0),
 	newInterface("cli", "CLI", openCLIFeatures, 0),
-	newInterface("http", "HTTP API", openHTTPFeatures, 0, "set"),
+	newInterface("http", "HTTP API", openHTTPFeatures, 0),
 	newInterface("python", "Python", featureApp("python", false, "venv/bin/python", "features.py"), 0),
 	newInterface("node", "Node.js", featureApp("node", false, "node", "features.mjs"), time.Second/4),
 	newInterface("java", "Java", featureApp("java", false, "java", "-cp", ".:lib/*", "Features"), time.Second),
 	newInterface("php", "PHP", featureApp("php", true, "php", "features.php"), 0),
 }
 
-// newInterface returns an interface with every feature but those that it lacks. warmUp is the time that its compiler
-// needs for each cell, if any.
-func newInterface(name, title string, open opener, warmUp time.Duration, lacks ...string) *store {
+// newInterface returns an interface with every feature. warmUp is the time that its compiler needs for each cell, if
+// any.
+func newInterface(name, title string, open opener, warmUp time.Duration) *store {
 	s := &store{name: name, title: title, openFeatures: open, featureWarmUp: warmUp}
 	for _, f := range features {
-		if !slices.Contains(lacks, f.name) {
-			s.libraries = append(s.libraries, &library{name: f.name})
-		}
+		s.libraries = append(s.libraries, &library{name: f.name})
 	}
 	return s
 }
@@ -79,7 +90,7 @@ func newInterface(name, title string, open opener, warmUp time.Duration, lacks .
 func (r *runner) measureFeatures(ctx context.Context, g group, cells []*cell) error {
 	b := &featureBed{server: &server{}}
 	defer b.close()
-	if err := b.start(ctx); err != nil {
+	if err := b.start(ctx, g.section.features); err != nil {
 		return err
 	}
 	timer, err := g.store.openFeatures(ctx, b)
@@ -130,7 +141,21 @@ func (r *runner) sampleFeature(
 		}
 		c.add(sample{"time_ms": millis}, nil)
 	}
-	return nil
+	if b.relay == nil || c.Clients != featureScales[0] {
+		return nil
+	}
+	c.Samples[0]["round_trips"], err = b.countRoundTrips(timer, t, c.median("time_ms"))
+	return err
+}
+
+// countRoundTrips returns how many round trips to the store the task waits for, one after another. It moves the store
+// farther away, and divides the time that the task loses by the time that a round trip loses.
+func (b *featureBed) countRoundTrips(timer featureTimer, t *featureTask, usualMillis float64) (float64, error) {
+	const extra = 20 * time.Millisecond
+	b.relay.SetLatency((b.site.roundTrip + extra) / 2)
+	defer b.relay.SetLatency(b.site.roundTrip / 2)
+	slowMillis, err := timer(t, 10*extra)
+	return math.Round((slowMillis - usualMillis) / millis(extra)), err
 }
 
 // newFeatureTask returns a task with random names and text.

@@ -19,13 +19,16 @@ import (
 type featureBed struct {
 	*server
 
+	site                 *featureSite
+	relay                *testserver.Relay // nil on loopback
 	storeURL, daemonAddr string
 	cli                  string           // the path of the program
 	others               *holdfast.Client // holds the locks that a task finds taken
 }
 
-// start builds the programs, and starts Redis and a daemon.
-func (b *featureBed) start(ctx context.Context) error {
+// start builds the programs, and starts the store and a daemon.
+func (b *featureBed) start(ctx context.Context, site *featureSite) error {
+	b.site = site
 	root, err := testserver.CheckoutRoot()
 	if err != nil {
 		return err
@@ -45,22 +48,29 @@ func (b *featureBed) start(ctx context.Context) error {
 		}
 		installed[dir] = true
 	}
-	if err := startRedis(b.server); err != nil {
+	if err := site.store.start(b.server); err != nil {
 		return err
 	}
-	b.storeURL = fmt.Sprintf(redisURL, b.addrs[0])
+	if b.others, err = b.newClient(ctx, fmt.Sprintf(site.urlFormat, b.addrs[0])); err != nil {
+		return err
+	}
+	if site.roundTrip > 0 {
+		if b.relay, err = b.addRelay(site.roundTrip); err != nil {
+			return err
+		}
+	}
+	b.storeURL = fmt.Sprintf(site.urlFormat, b.addrs[0])
 	storeFlags := func(string) []string { return []string{"--store", b.storeURL} }
 	if err := runDaemon(b.server, daemonPath, storeFlags); err != nil {
 		return err
 	}
 	b.daemonAddr = b.addrs[1]
-	b.others, err = b.newClient(ctx)
-	return err
+	return nil
 }
 
-// newClient returns a client with its own connections to Redis.
-func (b *featureBed) newClient(ctx context.Context) (*holdfast.Client, error) {
-	s, err := anystore.OpenStore(ctx, b.storeURL, ttl)
+// newClient returns a client with its own connections to the store at url.
+func (b *featureBed) newClient(ctx context.Context, url string) (*holdfast.Client, error) {
+	s, err := anystore.OpenStore(ctx, url, ttl)
 	if err != nil {
 		return nil, err
 	}

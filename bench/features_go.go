@@ -98,7 +98,7 @@ type goFeatures struct {
 }
 
 func openGoFeatures(ctx context.Context, b *featureBed) (featureTimer, error) {
-	locks, err := b.newClient(ctx)
+	locks, err := b.newClient(ctx, b.storeURL)
 	if err != nil {
 		return nil, err
 	}

@@ -5,7 +5,6 @@ package main
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -28,7 +27,18 @@ func (h httpFeatures) cycle(name string, limit int) (uint64, error) {
 	return lease.Token, h.post("/v1/release", object{"id": lease.ID}, nil)
 }
 
-func (httpFeatures) cycleSet([]string) (int, error) { return 0, errors.ErrUnsupported }
+func (h httpFeatures) cycleSet(names []string) (int, error) {
+	var set struct{ Locks []wire.Lease }
+	// Without a wait, the daemon would take the locks one after another.
+	if err := h.post("/v1/acquire-many", object{"names": names, "wait_ms": runWait.Milliseconds()}, &set); err != nil {
+		return 0, err
+	}
+	var ids []string
+	for _, lease := range set.Locks {
+		ids = append(ids, lease.ID)
+	}
+	return len(ids), h.post("/v1/release-many", object{"ids": ids}, nil)
+}
 
 func (h httpFeatures) once(key, text string) (string, error) {
 	var run struct {

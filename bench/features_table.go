@@ -4,6 +4,7 @@ package main
 
 import (
 	"fmt"
+	"math"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -13,11 +14,26 @@ import (
 
 const benchmarksPage = "docs/reference/benchmarks.md"
 
-var featureTablePattern = regexp.MustCompile(`(?m)^\| Feature \| Size \|.*\n(\|.*\n)*`)
+// updateFeatureTables replaces the table of each measured section of features on the page in the checkout at dir.
+func (r *results) updateFeatureTables(dir string) error {
+	for _, s := range sections {
+		if s.features == nil {
+			continue
+		}
+		pattern := regexp.MustCompile(`(?m)^\| ` + s.features.title() + ` \| Size \|.*\n(\|.*\n)*`)
+		if err := r.updateTable(dir, s.name, pattern, func() string { return r.featureTable(s) }); err != nil {
+			return err
+		}
+	}
+	return nil
+}
 
-// updateFeatureTable replaces the table of features on the page in the checkout at dir, if they have been measured.
-func (r *results) updateFeatureTable(dir string) error {
-	return r.updateTable(dir, featuresSection, featureTablePattern, r.featureTable)
+// title returns the heading of the first column of the site's table.
+func (s *featureSite) title() string {
+	if s.roundTrip == 0 {
+		return s.store.title + " on loopback"
+	}
+	return fmt.Sprintf("%s, %v ms away", s.store.title, millis(s.roundTrip))
 }
 
 // updateTable replaces the table that matches pattern, if the section has been measured.
@@ -36,24 +52,29 @@ func (r *results) updateTable(dir, section string, pattern *regexp.Regexp, table
 	return writeFile(path, pattern.ReplaceAllLiteral(page, []byte(table())))
 }
 
-// featureTable returns a Markdown table with a row for each feature, and a column for each interface.
-func (r *results) featureTable() string {
+// featureTable returns a Markdown table with a row for each feature, and a column for each interface. If the store is
+// not on loopback, round trips follow in parentheses.
+func (r *results) featureTable(sec *section) string {
 	var table strings.Builder
-	table.WriteString("| Feature | Size |")
+	fmt.Fprintf(&table, "| %s | Size |", sec.features.title())
 	for _, s := range interfaces {
 		fmt.Fprintf(&table, " %s |", s.title)
 	}
 	fmt.Fprintf(&table, "\n|%s\n", strings.Repeat("---|", 2+len(interfaces)))
+	roundTrips := func(n float64) string {
+		if sec.features.roundTrip == 0 || math.IsNaN(n) {
+			return ""
+		}
+		return fmt.Sprintf(" (%.0f)", n)
+	}
 	usual, large := featureScales[0], featureScales[1]
 	for _, f := range features {
-		fmt.Fprintf(&table, "| %s | %s; %s %s |", f.title, formatCount(usual*f.size), formatCount(large*f.size), f.unit)
+		fmt.Fprintf(&table, "| %s%s | %s; %s %s |",
+			f.title, roundTrips(float64(f.least)), formatCount(usual*f.size), formatCount(large*f.size), f.unit)
 		for _, s := range interfaces {
-			cells := row{results: r, id: cellID{featuresSection, s.name, f.name, usual}}
-			if cells.cell(usual) == nil && cells.cell(large) == nil {
-				table.WriteString(" – |")
-			} else {
-				fmt.Fprintf(&table, " %s; %s |", cells.figure(usual, "time_ms"), cells.figure(large, "time_ms"))
-			}
+			cells := row{results: r, id: cellID{sec.name, s.name, f.name, usual}}
+			fmt.Fprintf(&table, " %s; %s%s |", cells.figure(usual, "time_ms"), cells.figure(large, "time_ms"),
+				roundTrips(cells.cell(usual).median("round_trips")))
 		}
 		table.WriteString("\n")
 	}

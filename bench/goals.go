@@ -30,6 +30,14 @@ var (
 	// minPostgresRates are relative to cirello.io/pglock, by the number of goroutines.
 	minPostgresRates = map[int]float64{1: 1.1, 16: 1.1, 64: 2}
 
+	// maxSetTimes are relative to the language's peer.
+	maxSetTimes = map[cellID]float64{
+		{setsSection, "node", holdfastName, 10}:  2.2,
+		{setsSection, "node", holdfastName, 100}: 6,
+		{setsSection, "java", holdfastName, 10}:  0.33,
+		{setsSection, "java", holdfastName, 100}: 0.2,
+	}
+
 	// minRates are relative to each peer.
 	minRates = map[cellID]float64{
 		{"loopback", "redis", holdfastName, 1}:  0.7,
@@ -92,6 +100,10 @@ func (j judge) checkCosts() {
 		if limit, ok := minPostgresRates[c.Clients]; ok {
 			j.atLeast(limit, j.ratio("cycles_per_s", cirelloName, c.Clients), "the rate relative to "+cirelloName)
 		}
+	case c.Section == "after-contention":
+		j.atLeast(0.9, 1/j.ratio("cycles_per_s", afterContentionName, c.Clients), "the share of the rate after contention")
+	case c.Section == "sets-contended":
+		j.atLeast(1, j.ratio("sets_per_s", inOrderName, c.Clients), "the rate relative to "+inOrderName)
 	case c.Section == "files-crowd":
 		j.atMost(1, c.median("grant_ms"), "the time for a grant, in milliseconds")
 	case c.Section == "service":
@@ -105,6 +117,9 @@ func (j judge) checkAgainst(peer *cell) {
 	ratio := func(metric string) float64 { return c.median(metric) / peer.median(metric) }
 	if limit, ok := minRates[c.cellID]; ok {
 		j.atLeast(limit, ratio("cycles_per_s"), "the rate relative to "+peer.Library)
+	}
+	if limit, ok := maxSetTimes[c.cellID]; ok {
+		j.atMost(limit, ratio("cycle_ms"), "the time relative to "+peer.Library)
 	}
 	if c.Section == "files-contended" {
 		j.atMost(0.2, ratio("wait_max_ms"), "the longest wait relative to "+peer.Library)

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"runtime"
@@ -18,7 +19,8 @@ import (
 
 // machine describes where and when the benchmarks ran.
 type machine struct {
-	Date, CPU, Go   string
+	Date, Commit    string
+	CPU, Go         string
 	Cores           int
 	FlushMillis     float64 // the median time to write and flush a block
 	RoundTripMillis float64 // the median round trip through an idle relay
@@ -27,6 +29,8 @@ type machine struct {
 func describeMachine(s settings) (machine, error) {
 	m := machine{Date: time.Now().Format(time.DateOnly), CPU: runtime.GOARCH, Go: runtime.Version()}
 	m.Cores = runtime.NumCPU()
+	commit, _ := exec.Command("git", "rev-parse", "--short=8", "HEAD").Output() // empty outside a Git checkout
+	m.Commit = strings.TrimSpace(string(commit))
 	info, _ := os.ReadFile("/proc/cpuinfo")
 	if match := regexp.MustCompile(`model name\s*: (.*)`).FindSubmatch(info); match != nil {
 		m.CPU = string(match[1])

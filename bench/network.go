@@ -74,6 +74,31 @@ func (n *network) sent() [][]byte {
 	return sent
 }
 
+// behindRelay returns s with a relay in front of its only server, which adds the given round trip.
+func behindRelay(s *store, roundTrip time.Duration) *store {
+	relayed := *s
+	relayed.start = func(srv *server) error {
+		if err := s.start(srv); err != nil {
+			return err
+		}
+		_, err := srv.addRelay(roundTrip)
+		return err
+	}
+	return &relayed
+}
+
+// addRelay replaces the address of the only server with that of a relay, which adds the given round trip.
+func (s *server) addRelay(roundTrip time.Duration) (*testserver.Relay, error) {
+	relay, err := testserver.NewRelay(s.addrs[0])
+	if err != nil {
+		return nil, err
+	}
+	s.addrs = nil
+	s.add(relay.Addr(), relay.Close)
+	relay.SetLatency(roundTrip / 2)
+	return relay, nil
+}
+
 // A stream is the data that a client has sent on one connection.
 type stream struct {
 	mu   *sync.Mutex

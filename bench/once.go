@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/holdfast-go/holdfast"
-	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
 	"github.com/holdfast-go/holdfast/once"
 	"github.com/holdfast-go/holdfast/store/anystore"
 )
@@ -37,17 +36,10 @@ const smallPool = "&max_conns=4"
 // those of the relay and the daemon.
 func distant(s *store, urlFormat, daemonParams string, roundTrip time.Duration) *store {
 	start := func(srv *server) error {
-		if err := s.start(srv); err != nil {
+		if err := behindRelay(s, roundTrip).start(srv); err != nil {
 			return err
 		}
-		relay, err := testserver.NewRelay(srv.addrs[0])
-		if err != nil {
-			return err
-		}
-		srv.addrs = nil
-		srv.add(relay.Addr(), relay.Close)
-		relay.SetLatency(roundTrip / 2)
-		storeURL := fmt.Sprintf(urlFormat, relay.Addr()) + daemonParams
+		storeURL := fmt.Sprintf(urlFormat, srv.addrs[0]) + daemonParams
 		return startDaemon(srv, func(string) []string { return []string{"--store", storeURL} })
 	}
 	return &store{name: s.name, title: s.title, start: start, libraries: []*library{

@@ -23,6 +23,7 @@ type section struct {
 	accepts  func(*library) bool // nil accepts every library
 	measure  func(*job, *store, *library) (sample, error)
 	apps     *appWorkload // set instead of measure if the clients are in other languages
+	features *featureSite // set instead of measure if the stores are interfaces; see featuresSection
 }
 
 var queueingStores = []*store{&redis, &redlock, &daemon, &etcd, &zookeeper, &postgres, &mysql, &mariadb}
@@ -49,6 +50,18 @@ var sections = []*section{
 	{
 		name: "loopback", measure: measureLoopback, clients: []int{1, 16, 64, oneLockGoroutines}, repeated: true,
 		stores: []*store{&redis, &daemon, &etcd, &zookeeper, &postgres, &files},
+	},
+	{
+		name: "remote", measure: measureLoopback, clients: []int{1, 16, 64}, repeated: true,
+		stores: []*store{behindRelay(&redis, usualLink), behindRelay(&postgres, usualLink), behindRelay(&mysql, usualLink)},
+	},
+	{
+		name: "after-contention", measure: measureLoopback, clients: []int{64}, repeated: true,
+		stores: []*store{afterContention(&redis, redisURL), afterContention(&postgres, postgresURL)},
+	},
+	{
+		name: "sets-contended", measure: measureContendedSets, clients: []int{4, 16}, repeated: true,
+		stores: []*store{setsOn(&redis, redisURL), setsOn(&postgres, postgresURL), setsOn(&mysql, mysqlURL)},
 	},
 	{
 		name: "held", measure: measureHeld, clients: []int{1}, isolated: true,
@@ -79,6 +92,10 @@ var sections = []*section{
 		name: "apps-remote", apps: &appWorkload{roundTrip: time.Millisecond}, clients: []int{1, 16},
 		stores: languages, accepts: hasDefaultWait,
 	},
+	{
+		name: setsSection, apps: &appWorkload{sets: true, roundTrip: usualLink}, clients: []int{10, 100},
+		stores: setLanguages, accepts: func(l *library) bool { return l.app.sets },
+	},
 	{name: "apps-contended", apps: &appWorkload{contended: true}, clients: []int{4}, stores: languages},
 	{
 		name: "apps-once", apps: &appWorkload{postgres: true, roundTrip: crowdLink}, clients: []int{16},
@@ -97,7 +114,18 @@ var sections = []*section{
 		name: "files-contended", apps: &appWorkload{files: true, contended: true}, clients: []int{fileContenders},
 		stores: fileLanguages,
 	},
-	{name: featuresSection, clients: featureScales, stores: interfaces},
+	featureSection(featuresSection, &featureSite{&redis, redisURL, 0}),
+	featureSection(featuresSection+"-redis", &featureSite{&redis, redisURL, usualLink}),
+	featureSection(featuresSection+"-postgres", &featureSite{&postgres, postgresURL, usualLink}),
+	featureSection(featuresSection+"-mysql", &featureSite{&mysql, mysqlURL, usualLink}),
+}
+
+func sectionNames() []string {
+	var names []string
+	for _, s := range sections {
+		names = append(names, s.name)
+	}
+	return names
 }
 
 // A cellID names one measurement.

@@ -32,7 +32,7 @@ func render(dir string) error {
 		}
 	}
 
-	if err := r.updateFeatureTable(dir); err != nil {
+	if err := r.updateFeatureTables(dir); err != nil {
 		return err
 	}
 
@@ -145,12 +145,12 @@ func (r row) figure(clients int, metric string) string {
 
 // spread returns the samples' median absolute deviation as a suffix for a figure, or nothing if there are too few.
 func (c *cell) spread(metric string) string {
-	if math.IsNaN(c.median(metric)) || len(c.Samples) < 3 {
-		return ""
-	}
 	var deviations []float64
-	for _, s := range c.Samples {
-		deviations = append(deviations, math.Abs(s[metric]/c.median(metric)-1))
+	for _, v := range c.values(metric) {
+		deviations = append(deviations, math.Abs(v/c.median(metric)-1))
+	}
+	if len(deviations) < 3 {
+		return ""
 	}
 	return fmt.Sprintf(" ±%.0f%%", 100*quantile(deviations, 0.5))
 }

@@ -14,12 +14,12 @@ func TestRenderReplacesOnlyTheTableOfFeatures(t *testing.T) {
 	dir := t.TempDir()
 	page := filepath.Join(dir, benchmarksPage)
 	const before, after = "| Language |\n|---|\n\n", "\nNotes.\n\n| Store |\n|---|\n"
-	if err := writeFile(page, []byte(before+"| Feature | Size | Go |\n|---|---|---|\n| stale |\n"+after)); err != nil {
+	if err := writeFile(page, []byte(before+"| Redis, 1 ms away | Size |\n|---|---|\n| stale |\n"+after)); err != nil {
 		t.Fatal(err)
 	}
 	r := &results{Cells: []*cell{
-		{cellID: cellID{featuresSection, "go", "set", 1}, Samples: []sample{{"time_ms": 12}}},
-		{cellID: cellID{featuresSection, "go", "set", 10}, Error: "wrong result"},
+		{cellID: cellID{"features-redis", "go", "set", 1}, Samples: []sample{{"time_ms": 12, "round_trips": 4}}},
+		{cellID: cellID{"features-redis", "go", "set", 10}, Error: "wrong result"},
 	}}
 	if err := r.save(dir); err != nil {
 		t.Fatal(err)
@@ -28,8 +28,9 @@ func TestRenderReplacesOnlyTheTableOfFeatures(t *testing.T) {
 		t.Fatal(err)
 	}
 	got, _ := os.ReadFile(page)
-	const row = "| Set of locks | 100; 1,000 names | 12; failed | – | – |"
-	if string(got) != before+r.featureTable()+after || !strings.Contains(string(got), row) {
+	const row = "| Set of locks (3) | 10; 100 names | 12; failed (4) | –; – |"
+	measured, _, _, _ := lookUp(r.Cells[0].cellID)
+	if string(got) != before+r.featureTable(measured)+after || !strings.Contains(string(got), row) {
 		t.Errorf("the page lacks %q, or has changed outside the table:\n%s", row, got)
 	}
 }

@@ -106,9 +106,12 @@ func (c *cell) add(s sample, err error) {
 }
 
 // median returns the median of a metric, or NaN if the cell is nil or lacks it.
-func (c *cell) median(metric string) float64 {
+func (c *cell) median(metric string) float64 { return quantile(c.values(metric), 0.5) }
+
+// values returns the metric of each sample that has it. The cell may be nil.
+func (c *cell) values(metric string) []float64 {
 	if c == nil {
-		return math.NaN()
+		return nil
 	}
 	var values []float64
 	for _, s := range c.Samples {
@@ -116,7 +119,7 @@ func (c *cell) median(metric string) float64 {
 			values = append(values, v)
 		}
 	}
-	return quantile(values, 0.5)
+	return values
 }
 
 func (c *cell) summary() string {

@@ -90,7 +90,7 @@ func (r *runner) measure(ctx context.Context, g group) []*cell {
 	switch {
 	case g.section.apps != nil:
 		measure = r.measureApps
-	case g.store.openFeatures != nil:
+	case g.section.features != nil:
 		measure = r.measureFeatures
 	}
 	if err := measure(ctx, g, cells); err != nil {

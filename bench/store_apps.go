@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/holdfast-go/holdfast/internal/fixtures/testserver"
@@ -26,6 +27,7 @@ type appLibrary struct {
 	arg          string        // its name in the application
 	sharedDaemon bool          // it gets a daemon's URL instead of that of Redis
 	retry        time.Duration // between attempts, or zero for its default
+	sets         bool          // it can take a set of locks
 	waitVariant  bool          // it is measured only under contention
 }
 
@@ -33,10 +35,11 @@ type appLibrary struct {
 const fastRetry = 2 * time.Millisecond
 
 var (
-	storeClient  = &library{name: holdfastName, app: appLibrary{arg: "holdfast"}}
+	storeClient  = &library{name: holdfastName, app: appLibrary{arg: "holdfast", sets: true}}
 	daemonClient = &library{name: holdfastName + " (shared)", app: appLibrary{arg: "holdfast", sharedDaemon: true}}
+	phpClient    = &library{name: daemonClient.name, app: appLibrary{arg: "holdfast", sharedDaemon: true, sets: true}}
 	redisPy      = &library{name: "redis-py", app: appLibrary{arg: "redis-py"}}
-	nodeRedlock  = &library{name: "redlock", app: appLibrary{arg: "redlock"}}
+	nodeRedlock  = &library{name: "redlock", app: appLibrary{arg: "redlock", sets: true}}
 	symfony      = &library{name: "Symfony", app: appLibrary{arg: "symfony"}}
 )
 
@@ -86,16 +89,19 @@ var languages = []*store{
 		language: &language{dir: "java", command: []string{"java", "-cp", ".:lib/*", "App"}, warmUp: 20 * time.Second},
 		libraries: []*library{
 			storeClient, daemonClient,
-			{name: "Redisson", app: appLibrary{arg: "redisson"}},
+			{name: "Redisson", app: appLibrary{arg: "redisson", sets: true}},
 			{name: "Redisson (fair)", app: appLibrary{arg: "redisson-fair", waitVariant: true}},
 		},
 	},
 	{
 		name: "php", title: "PHP",
 		language:  &language{dir: "php", command: []string{"php", "app.php"}, warmUp: time.Second / 10, singleCaller: true},
-		libraries: []*library{daemonClient, symfony, pollingFast(symfony)},
+		libraries: []*library{phpClient, symfony, pollingFast(symfony)},
 	},
 }
+
+// setLanguages leaves out Python, whose peers have no sets.
+var setLanguages = slices.DeleteFunc(slices.Clone(languages), func(s *store) bool { return s.language.dir == "python" })
 
 // installed has the directories that this run has filled.
 var installed = map[string]bool{}

@@ -1,11 +1,13 @@
 import io.github.holdfastgo.HoldfastClient;
 import java.util.ArrayList;
 import java.util.Arrays;
+import java.util.List;
 import java.util.Scanner;
 import java.util.concurrent.Callable;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
 import org.redisson.Redisson;
+import org.redisson.api.RLock;
 import org.redisson.config.Config;
 
 /** The Java application of the benchmarks. ../README.md describes its input and output. */
@@ -48,14 +50,24 @@ public class App {
 
   private static Library open(String library, String url) {
     if (library.equals("holdfast")) {
-      return HoldfastClient.builder().urls(url).build()::acquire;
+      var client = HoldfastClient.builder().urls(url).build();
+      return name ->
+          name.contains(",") ? client.acquireAll(List.of(name.split(","))) : client.acquire(name);
     }
     var config = new Config();
     config.useSingleServer().setAddress(url);
     var redisson = Redisson.create(config);
     return name -> {
-      var lock =
-          library.equals("redisson-fair") ? redisson.getFairLock(name) : redisson.getLock(name);
+      RLock lock;
+      if (name.contains(",")) {
+        lock =
+            redisson.getMultiLock(
+                Arrays.stream(name.split(",")).map(redisson::getLock).toArray(RLock[]::new));
+      } else if (library.equals("redisson-fair")) {
+        lock = redisson.getFairLock(name);
+      } else {
+        lock = redisson.getLock(name);
+      }
       lock.lock();
       return lock::unlock;
     };

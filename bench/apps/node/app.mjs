@@ -13,7 +13,7 @@ const TTL_MS = 30_000;
 
 const [library, url, retryMs] = process.argv.slice(2);
 
-/** Returns a function that runs a callback while it holds the named lock. */
+/** Returns a function that runs a callback while it holds the named lock, or an array of them. */
 function openLibrary() {
   if (library === "holdfast") {
     const client = new Client(url);
@@ -62,7 +62,8 @@ for await (const line of createInterface({ input: process.stdin })) {
   const [durationMs, workMs, ...names] = line.split(" ");
   const end = performance.now() + Number(durationMs);
   const tally = { grants: 0, longestWait: 0 };
-  await Promise.all(names.map((name) => call(name, end, Number(workMs), tally)));
+  const locks = names.map((name) => (name.includes(",") ? name.split(",") : name));
+  await Promise.all(locks.map((name) => call(name, end, Number(workMs), tally)));
   console.log(`${tally.grants} ${tally.longestWait}`);
 }
 process.exit();

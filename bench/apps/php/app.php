@@ -21,7 +21,9 @@ const TTL = 30;
 
 if ($library === 'holdfast') {
     $client = new Holdfast\Client($url);
-    $acquire = fn (string $name) => $client->acquire($name, ttl: TTL, wait: INF, autoRenew: false);
+    $acquire = fn (string $name) => str_contains($name, ',')
+        ? $client->acquireAll(explode(',', $name), ttl: TTL, wait: INF)
+        : $client->acquire($name, ttl: TTL, wait: INF, autoRenew: false);
 } else {
     $redis = new Redis();
     $redis->connect(parse_url($url, PHP_URL_HOST), parse_url($url, PHP_URL_PORT));

@@ -279,8 +279,12 @@ func cpuDemand(name string) int64 {
 	switch name {
 	case "kubernetes":
 		return 180
-	case "hazelcast", "daemon-cluster", "mongodb", "s3", "zookeeper":
+	case "daemon-cluster":
+		return 60
+	case "daemon-sentinel", "hazelcast", "mongodb", "redis-cluster", "s3", "sentinel", "zookeeper":
 		return 45
+	case "daemon-postgres", "daemon-redis", "etcd", "redis", "redlock":
+		return 30
 	default:
 		return 20
 	}

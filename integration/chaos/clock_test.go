@@ -27,7 +27,7 @@ type clockEffects struct {
 	BackwardLowersToken  bool
 }
 
-// TestClockSteps verifies the table of clock steps in docs/concepts/guarantees.md. It changes only the wall clock that
+// TestClockSteps verifies the table of clock steps in docs/reference/guarantees.md. It changes only the wall clock that
 // the server process sees, using libfaketime.
 func TestClockSteps(t *testing.T) {
 	t.Parallel()

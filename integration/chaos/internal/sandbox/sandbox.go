@@ -49,8 +49,9 @@ type Network struct {
 	// Env holds additional "NAME=value" environment variables for the processes started by [Host.Start].
 	Env []string
 
-	hosts  []*Host
-	delays []delayLine
+	hosts      []*Host
+	delays     []delayLine
+	floatingTo *Host // nil until Float is called
 }
 
 // Init mounts the sandbox's file systems and creates its bridge.
@@ -92,6 +93,9 @@ func (n *Network) AddHosts(prefix string, count int) ([]*Host, error) {
 			ip -n "$1" link set eth0 up
 			ip -n "$1" link set lo up`,
 			h.Name, h.IP, h.Dir)
+		if err == nil && n.floatingTo != nil {
+			err = h.Run("nft", floatRule(n.floatingTo))
+		}
 		if err != nil {
 			return nil, err
 		}

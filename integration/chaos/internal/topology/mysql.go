@@ -60,17 +60,13 @@ type mysql struct {
 	network *sandbox.Network
 }
 
-const (
-	mysqlAlias = "primary.mysql.test"
-
-	// Clients connect as an ordinary user, because read_only does not apply to administrators.
-	mysqlInit = `SET sql_log_bin = 0;
+// Clients connect as an ordinary user, because read_only does not apply to administrators.
+const mysqlInit = `SET sql_log_bin = 0;
 CREATE DATABASE IF NOT EXISTS locks;
 CREATE USER IF NOT EXISTS admin, locker;
 GRANT ALL ON *.* TO admin;
 GRANT ALL ON locks.* TO locker;
 `
-)
 
 func newMySQLPair(c Config, mode string, flavor mysqlFlavor) (Cluster, error) {
 	const adminDSN = "admin@tcp(%s)/?multiStatements=true&interpolateParams=true&sql_log_bin=0"
@@ -83,7 +79,7 @@ func newMySQLPair(c Config, mode string, flavor mysqlFlavor) (Cluster, error) {
 		m.primary.Run(slices.Concat(m.install, m.commonFlags(m.primary))...),
 		m.primary.Run("rm", "-f", "data/auto.cnf"), // each server needs its own UUID
 		m.primary.Run("cp", "-a", ".", m.replica.Dir),
-		m.network.SetAlias(mysqlAlias, m.primary),
+		m.network.Float(m.primary),
 	)
 }
 
@@ -102,7 +98,8 @@ func (m *mysql) command(h *sandbox.Host) []string {
 	})
 }
 
-func (m *mysql) URL() string { return m.url("mysql://locker@" + mysqlAlias + "/locks") }
+// URL has no host name, because Go caches /etc/hosts for up to 5 seconds, which would count toward every failover.
+func (m *mysql) URL() string { return m.url("mysql://locker@" + sandbox.FloatingIP + "/locks") }
 
 // Repair rebuilds the replica, which may be a former primary whose data has diverged. The copy need not be consistent,
 // because the replica then replays the binary log idempotently from a position before it.
@@ -178,7 +175,7 @@ func (m *mysql) promote(*sandbox.Host) error {
 	if err := m.exec(m.primary, "STOP REPLICA; RESET REPLICA ALL; SET GLOBAL read_only = OFF"); err != nil {
 		return err
 	}
-	return m.network.SetAlias(mysqlAlias, m.primary)
+	return m.network.Float(m.primary)
 }
 
 // switchover leaves the old primary running, read-only and with its connections open.

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"strings"
+	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -27,6 +28,7 @@ func (w *worker) pacedWorkloads() []workload {
 		{history.ContendedName, (*actor).exclusive},
 		{history.ContendedName, (*actor).exclusive}, // a second goroutine exercises local hand-off
 		{"try-once", (*actor).tryOnce},
+		{"set/last", (*actor).set},
 		{holdfast.LeaderPrefix + "election", (*actor).election},
 	}
 	if !w.NeverCancel {
@@ -81,6 +83,32 @@ func (a *actor) exclusive(ctx context.Context) {
 
 func (a *actor) tryOnce(ctx context.Context) {
 	_ = a.withLock(ctx, a.name, 1, a.holdTime(), holdfast.Wait(0))
+}
+
+// set takes the actor's lock together with two of four locks that sort before it. Sets therefore start at different
+// locks, and a set that misses its second lock has to give back the actor's lock.
+func (a *actor) set(ctx context.Context) {
+	names := []string{a.name}
+	for _, i := range a.rand.Perm(4)[:2] {
+		names = append(names, fmt.Sprint("set/", i))
+	}
+	requested := history.Now()
+	leases, err := a.client.AcquireAll(ctx, names)
+	if err != nil {
+		a.checkError(a.name, err)
+		return
+	}
+	holdTime := a.holdTime()
+	var wg sync.WaitGroup
+	for _, lease := range leases.All {
+		wg.Go(func() {
+			grant := newGrant(lease.Name(), 1)
+			grant.Requested = requested
+			a.use(lease, grant, holdTime)
+			a.checkLost(grant, lease.Release())
+		})
+	}
+	wg.Wait()
 }
 
 func (a *actor) readWrite(ctx context.Context) {

@@ -139,7 +139,7 @@ class Acquisition(Observer):
 
     def _self_deadlock(self, name: str) -> SelfDeadlockError:
         remedy = (
-            "start work that the holder does not wait for under without_leases(), or in an asyncio task with a limited "
+            "if this call is background work, start it inside without_leases(), or in an asyncio task with a limited "
             "wait that outlasts the holder"
         )
         if self._request.get("limit", 1) > 1:

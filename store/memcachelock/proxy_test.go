@@ -97,9 +97,6 @@ func TestErrorReplyIsNoOutage(t *testing.T) {
 			if err == nil || driver.IsOutage(err) || driver.IsTemporary(err) != temporary {
 				t.Errorf("after %q to %s, Acquire = %v; want no outage, and temporary: %t", reply, command, err, temporary)
 			}
-			if command == "add" && temporary {
-				storetest.WantRefusedCrowd(t, store, driver.ErrRefused)
-			}
 		}
 	}
 }

@@ -53,8 +53,9 @@ func (s *store) checkPrivileges(ctx context.Context, conn *pgx.Conn) error {
 	}
 	grant := strings.Join(sqldialect.Grants(needed, quoteIdentifier(user)), "; ")
 	if !canAccess {
-		return fmt.Errorf("the lock table is in schema %q, which user %q cannot access; create a separate store "+
-			"with \"holdfast schema\" and schema=NAME, or ask an administrator to run: %s", s.schema, user, grant)
+		return fmt.Errorf("the lock table is in schema %q, which user %q cannot access; for separate locks, "+
+			"create a schema and run \"holdfast schema\" with schema=NAME; to share the locks, "+
+			"ask an administrator to run: %s", s.schema, user, grant)
 	}
 	switch {
 	case !canLock || slices.ContainsFunc(deniedFunctions, isEssential):

@@ -26,7 +26,7 @@ func TestBusyServerIsNoOutageForCrowd(t *testing.T) {
 		s, err := newStore(dial, &endpoint{network: "pipe", address: "busy"}, driver.RequestTimeout, Grace(0))
 		storetest.Must(t, err)
 		storetest.WantRefusedCrowd(t, s, driver.ErrRefused)
-		time.Sleep(driver.RequestTimeout) // lets the abandoned commands end
+		synctest.Sleep(driver.RequestTimeout) // lets the abandoned commands end
 		storetest.Must(t, s.Close())
 	})
 }
@@ -40,7 +40,7 @@ func serveBusy(conn net.Conn) {
 			lines.Scan() // the value
 			reply = "SERVER_ERROR busy\r\n"
 		}
-		time.Sleep(20 * time.Millisecond)
+		<-time.After(20 * time.Millisecond)
 		_, _ = io.WriteString(conn, reply)
 	}
 }

@@ -196,7 +196,7 @@ func TestRestoreIntoNewDatabase(t *testing.T) {
 
 // A dump without DROP TABLE stands for a restore in which a client creates each table, and writes each row, first.
 func TestDocumentedFilterLetsRestorePassExistingTables(t *testing.T) {
-	page, err := os.ReadFile("../../docs/stores/mysql-reference.md")
+	page, err := os.ReadFile("../../docs/stores/mysql-backups.md")
 	must(t, err)
 	filter := regexp.MustCompile(`(?s)LC_ALL=C sed .*? shop\.sql`).FindString(string(page))
 	forServers(t, func(t *testing.T, a *app) {

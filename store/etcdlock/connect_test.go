@@ -42,6 +42,8 @@ func TestEndpointsChangeWhileStoreDials(t *testing.T) {
 		Endpoints: []string{node.Addr()}, AutoSyncInterval: 5 * time.Millisecond, Logger: zap.NewNop(),
 	}))
 	t.Cleanup(func() { _ = client.Close() })
+	// The client builds its resolver on first use, which races with SetEndpoints even without a store.
+	orPanic(client.MemberList(t.Context()))
 	for range 50 {
 		store := etcdlock.New(client)
 		var wg sync.WaitGroup

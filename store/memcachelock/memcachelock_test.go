@@ -251,13 +251,13 @@ func TestRotatedPasswordIsDeniedUntilFileIsUpdated(t *testing.T) {
 	storetest.Must(t, locks.Do(t.Context(), "job", func(context.Context) error { return nil }))
 }
 
+// A refused crowd connects hundreds of times a second, which takes much CPU time under the race detector. This test
+// therefore runs alone, with one server at a time.
 func TestConnectionLimitIsRefusal(t *testing.T) {
-	t.Parallel()
 	const limit = 40
 	args := []string{"--threads=1", fmt.Sprint("--conn-limit=", limit)}
 	socket := filepath.Join(t.TempDir(), "socket")
 	start(t, append(args, "-s", socket)...)
-	var crowds sync.WaitGroup
 	for _, server := range []struct{ scheme, network, addr string }{
 		{"memcached", "tcp", start(t, args...).Addr()},
 		{"memcached+unix", "unix", socket},
@@ -277,11 +277,12 @@ func TestConnectionLimitIsRefusal(t *testing.T) {
 				t.Fatalf("OpenStore(%q) = %v, want ErrRefused", url, err)
 			}
 		}
+		var crowds sync.WaitGroup
 		for _, store := range []driver.Store{running, onOwnClient(t, server.addr, memcachelock.Grace(0))} {
 			crowds.Go(func() { storetest.WantRefusedCrowd(t, store, driver.ErrRefused) })
 		}
+		crowds.Wait()
 	}
-	crowds.Wait()
 }
 
 // The timeout of an application's client is meant for its cache, and is only 500 ms by default.

@@ -209,7 +209,8 @@ func (a *consumerApp) startRabbitMQ(t *testing.T) {
 	httpAppStartup.Lock()
 	defer httpAppStartup.Unlock()
 	await := func(server *testserver.Server) {
-		must(t, server.WaitReady(func() bool {
+		// The broker needs about 8 seconds of CPU time to start, and shares two cores with other tests.
+		must(t, server.WaitReadyWithin(3*testserver.WaitTimeout, func() bool {
 			conn, err := net.Dial("tcp", server.Addr())
 			return err == nil && conn.Close() == nil
 		}))

@@ -4,7 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
+	"runtime"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -378,4 +381,32 @@ func TestLossThatTheStoreReportsQuotesPreviousRenewalError(t *testing.T) {
 			t.Errorf("got %q, want a permanent error that quotes %q", err, renewalErr)
 		}
 	})
+}
+
+// Work that returns ctx.Err() when Valid is false must not return nil, which once and jobs would take for a success.
+func TestInvalidLeaseHasCanceledContext(t *testing.T) {
+	s := holdfasttest.New()
+	c := newClient(t, s, &holdfast.Options{Logger: slog.New(slog.DiscardHandler)})
+	for range 200 {
+		leases, err := c.AcquireAll(t.Context(), []string{"a", "b"})
+		wantErr(t, err)
+		l := leases.All[0]
+		var wg sync.WaitGroup
+		for valid, ctx := range map[interface{ Valid() bool }]context.Context{l: l.Context(), leases: leases.Context()} {
+			derived, cancel := context.WithCancel(ctx)
+			wg.Go(func() {
+				defer cancel()
+				for valid.Valid() {
+					runtime.Gosched()
+				}
+				if derived.Err() == nil {
+					t.Errorf("%T.Valid returned false before the context was canceled", valid)
+				}
+			})
+		}
+		s.Lose("a")
+		wantErr(t, l.Renew(t.Context()), holdfast.ErrLost)
+		wg.Wait()
+		wantErr(t, leases.Release(), holdfast.ErrLost)
+	}
 }

@@ -306,10 +306,14 @@ func TestWhatEachSpellingOfTLSVerifies(t *testing.T) {
 	stranger, err := certtest.New(t.TempDir())
 	storetest.Must(t, err)
 
-	// Some clients keep trying after a rejection, so more cases must run at once than t.Parallel allows.
+	// Some clients keep trying after a rejection, so more cases must run at once than t.Parallel allows. If all of them
+	// did, their handshakes would time out on a busy machine, and so would the retries.
+	slots := make(chan struct{}, 16)
 	var wg sync.WaitGroup
 	for _, s := range slices.Concat(spellings, commonSpellings()) {
+		slots <- struct{}{}
 		wg.Go(func() {
+			defer func() { <-slots }()
 			t.Run(s.url, func(t *testing.T) {
 				c := &tlsClient{T: t, template: s.url, privateCA: privateCA}
 				if got := c.protection(stranger); got != s.want {

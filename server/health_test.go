@@ -2,6 +2,8 @@ package server
 
 import (
 	"context"
+	"os"
+	"regexp"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -22,6 +24,33 @@ func TestIdleDaemonNoticesOutage(t *testing.T) {
 		time.Sleep(8 * time.Second)
 		equal(t, "recoveries", log.count("lock store available again"), 1)
 	})
+}
+
+// A load balancer takes a late response for a failure, whatever its status, and then cuts off the daemon's clients.
+func TestHealthCheckRespondsBeforeHAProxyGivesUp(t *testing.T) {
+	config, err := os.ReadFile("../deploy/haproxy.cfg")
+	if err != nil {
+		t.Fatal(err)
+	}
+	patience, err := time.ParseDuration(string(regexp.MustCompile(`timeout check (\S+)`).FindSubmatch(config)[1]))
+	if err != nil {
+		t.Fatal(err)
+	}
+	const margin = 500 * time.Millisecond // for a daemon that is short of CPU time
+
+	for storeErr, status := range map[error]int{driver.ErrOverloaded: 200, driver.ErrUnavailable: 503} {
+		synctest.Test(t, func(t *testing.T) {
+			d := newDaemon(t, newHookedStore(func(ctx context.Context) error {
+				<-ctx.Done()
+				return storeErr
+			}), nil)
+			start := time.Now()
+			d.get(status, "/healthz")
+			if took := time.Since(start); took > patience-margin {
+				t.Errorf("%v: the health check took %v, and HAProxy waits for %v", storeErr, took, patience)
+			}
+		})
+	}
 }
 
 func TestDaemonSparesCostlyStore(t *testing.T) {
